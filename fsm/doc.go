@@ -91,6 +91,8 @@
 //	rules_texts.go              words in stored texts: names, lists, amounts, exits
 //	rules_texts_waiting.go      the stored text on why a world lacks hosts
 //	rules_texts_words.go        "job" and "rank" in texts that older rules word otherwise
+//	rules_details.go            the codes beside refusals, conditions and causes
+//	rules_old_texts.go          facts that older rules and agents tell only in words
 //	rules_restore.go            how a file replaces the state of a running cluster
 //	rules_restore_numbers.go    the gap in the numbers of jobs after a restore
 //

@@ -47,7 +47,44 @@ func refuseVersion2() *musterv1.Outcome {
 		"this requires rules of version 3; see 'muster cluster upgrade-check'")
 }
 
-// Version 6 is open. Its gates go here.
+// The gates of version 6, which is open.
+const (
+	// Before, no world and no exec was bound to the lease of its caller.
+	callersHoldLeases = version6
+	// Before, an end that the caller of an allocation had caused was put down to a script or a host.
+	callersAnswerForExits = version6
+	// Before, summaries had no BatchRecord and no LatestRun, so the history knew a batch job only
+	// by the labels that fitted into its record.
+	jobsHaveBatchRecords = version6
+	// Before, the worlds of a stop shared one deadline, so a further stop of one could cut them all.
+	worldsHaveStopDeadlines = version6
+	// Before, a place could leave a living host that might still run its ranks.
+	placesAwaitTheirHost = version6
+	// Before, all ranks of a world with a fixed port were ordered at once, and could run twice.
+	fixedPortsAwaitMaster = version6
+	// Before, a role without an image started while its peers pulled theirs.
+	rolesAwaitPulls = version6
+	// Before, an elastic world stopped in order to grow before its new hosts had its image.
+	growthAwaitsImage = version6
+	// Before, a world waited for ever if the hosts with its Unix user had room for its ranks, but not
+	// for its places.
+	missingUsersCountPlaces = version6
+	// Before, the stop after a final failure counted as stuck, including the wait for an Xid.
+	stopsEndStuckTime = version6
+	// Before, downtime, a restore or a jump of the wall clock moved uncharged usage to other dates.
+	usageKeepsItsDates = version6
+	// Before, an update or a restart of a world that waited for hosts counted as a restart.
+	waitingWorldsKeepAttempt = version6
+	// Before, events and causes named the phase that the program of a private world had reported.
+	privatePhasesAreNotQuoted = version6
+	// Before, expired identities could fill the table, so that new ones were refused.
+	endedIdentitiesGiveWay = version6
+	// Before, texts gave long ages in hours, such as 9624h1m0s.
+	longAgesAreInDays = version6
+	// Before, only sentences told some facts, so the reason of a stop could decide a dependency.
+	factsHaveCodes = version6
+	// GATES
+)
 
 // The gates of version 5, which is released and closed.
 const (

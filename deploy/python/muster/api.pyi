@@ -157,6 +157,68 @@ class GPUFault(Message):
     at_ns: b.int
     at_unix_ms: b.int
     def __init__(_self, *, host: b.str | None = ..., device: b.str | None = ..., kind: b.int | None = ..., xid: b.int | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ...) -> None: ...
+Reason: _Enum
+REASON_UNSPECIFIED: b.int
+REASON_NO_LEADER: b.int
+REASON_NOT_LEADER: b.int
+REASON_DROPPED: b.int
+REASON_NOT_SERVING: b.int
+REASON_OUTCOME_UNKNOWN: b.int
+REASON_FULL: b.int
+REASON_DISK: b.int
+REASON_NOT_FOUND: b.int
+REASON_ALREADY_EXISTS: b.int
+REASON_CONTRADICTS: b.int
+REASON_WORLD_STOPPING: b.int
+REASON_WORLD_ENDED: b.int
+REASON_SYSTEM_STOPPING: b.int
+REASON_STALE: b.int
+REASON_REQUEST_TOO_OLD: b.int
+REASON_RANK_OUT_OF_RANGE: b.int
+REASON_INVALID: b.int
+REASON_REQUEST_ID_REUSED: b.int
+REASON_SUPERSEDED: b.int
+REASON_RESTORING: b.int
+REASON_BAD_STATE_FILE: b.int
+REASON_INTERNAL: b.int
+REASON_UNSUPPORTED: b.int
+REASON_UNKNOWN_CALLER: b.int
+REASON_NOT_ALLOWED: b.int
+
+class Refusal(Message):
+    reason: b.int
+    message: b.str
+    field: b.str
+    number: b.int
+    leader: LeaderHint
+    final: b.bool
+    detail: Detail
+    def __init__(_self, *, reason: b.int | None = ..., message: b.str | None = ..., field: b.str | None = ..., number: b.int | None = ..., leader: LeaderHint | None = ..., final: b.bool | None = ..., detail: Detail | None = ...) -> None: ...
+
+class Detail(Message):
+    Code: _Enum
+    CODE_UNSPECIFIED: b.int
+    CODE_NO_SUCH_JOB: b.int
+    CODE_NO_SUCH_RANK: b.int
+    CODE_NAME_OF_OTHER_TEAM: b.int
+    CODE_NAME_OF_OTHER_OWNER: b.int
+    CODE_SPEC_DIFFERS: b.int
+    CODE_RANK_NOT_STARTED: b.int
+    CODE_NEEDS_TOKEN: b.int
+    CODE_NOT_NEEDED: b.int
+    CODE_PAUSES: b.int
+    CODE_STALLED: b.int
+    CODE_FRESH_TIME: b.int
+    code: b.int
+    args: t.MutableSequence[b.str]
+    def __init__(_self, *, code: b.int | None = ..., args: t.Iterable[b.str] | None = ...) -> None: ...
+
+class LeaderHint(Message):
+    node: b.str
+    address: b.str
+    epoch: b.int
+    raft_term: b.int
+    def __init__(_self, *, node: b.str | None = ..., address: b.str | None = ..., epoch: b.int | None = ..., raft_term: b.int | None = ...) -> None: ...
 Role: _Enum
 ROLE_UNSPECIFIED: b.int
 ROLE_WORKER: b.int
@@ -324,7 +386,9 @@ class Exit(Message):
     ordered: b.bool
     registry_failed: b.bool
     cancelled: b.bool
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ..., registry_failed: b.bool | None = ..., cancelled: b.bool | None = ...) -> None: ...
+    by_caller: b.bool
+    out_of_memory: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ..., registry_failed: b.bool | None = ..., cancelled: b.bool | None = ..., by_caller: b.bool | None = ..., out_of_memory: b.bool | None = ...) -> None: ...
 
 class RankUsage(Message):
     memory_bytes: b.int
@@ -375,7 +439,8 @@ class Cause(Message):
     caller: b.str
     number: b.int
     gpu: GPUFault
-    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ..., caller: b.str | None = ..., number: b.int | None = ..., gpu: GPUFault | None = ...) -> None: ...
+    detail: Detail
+    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ..., caller: b.str | None = ..., number: b.int | None = ..., gpu: GPUFault | None = ..., detail: Detail | None = ...) -> None: ...
 
 class Timeouts(Message):
     report_interval_ns: b.int
@@ -421,7 +486,14 @@ class WorldSpec(Message):
     avoid_hosts: t.MutableSequence[b.str]
     error_file: b.str
     requeue: b.bool
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ..., private: b.bool | None = ..., whole_hosts: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ..., avoid_hosts: t.Iterable[b.str] | None = ..., error_file: b.str | None = ..., requeue: b.bool | None = ...) -> None: ...
+    lease: CallerLease
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ..., private: b.bool | None = ..., whole_hosts: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ..., avoid_hosts: t.Iterable[b.str] | None = ..., error_file: b.str | None = ..., requeue: b.bool | None = ..., lease: CallerLease | None = ...) -> None: ...
+
+class CallerLease(Message):
+    id: b.bytes
+    patience_ns: b.int
+    until_started: b.bool
+    def __init__(_self, *, id: b.bytes | None = ..., patience_ns: b.int | None = ..., until_started: b.bool | None = ...) -> None: ...
 
 class Ulimits(Message):
     umask: b.int
@@ -473,7 +545,8 @@ class Condition(Message):
     since_unix_ms: b.int
     reason: b.str
     was_live: b.bool
-    def __init__(_self, *, status: b.int | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., reason: b.str | None = ..., was_live: b.bool | None = ...) -> None: ...
+    detail: Detail
+    def __init__(_self, *, status: b.int | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., reason: b.str | None = ..., was_live: b.bool | None = ..., detail: Detail | None = ...) -> None: ...
 
 class Event(Message):
     Kind: _Enum
@@ -533,7 +606,8 @@ class Event(Message):
     world_position: b.int
     drop: WorldDrop
     job: b.str
-    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ..., drop: WorldDrop | None = ..., job: b.str | None = ...) -> None: ...
+    detail: Detail
+    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ..., drop: WorldDrop | None = ..., job: b.str | None = ..., detail: Detail | None = ...) -> None: ...
 
 class WorldDrop(Message):
     created: b.int
@@ -711,7 +785,8 @@ class WorldView(Message):
     account: TimeAccount
     failure: b.int
     trouble: Trouble
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., trouble: Trouble | None = ...) -> None: ...
+    run_started_unix_ms: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., trouble: Trouble | None = ..., run_started_unix_ms: b.int | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -808,7 +883,8 @@ class SignalResponse(Message):
     running: b.int
     delivered: b.int
     missed: t.MutableSequence[b.int]
-    def __init__(_self, *, running: b.int | None = ..., delivered: b.int | None = ..., missed: t.Iterable[b.int] | None = ...) -> None: ...
+    unstarted: b.int
+    def __init__(_self, *, running: b.int | None = ..., delivered: b.int | None = ..., missed: t.Iterable[b.int] | None = ..., unstarted: b.int | None = ...) -> None: ...
 
 class StartRequest(Request[StartResponse]):
     meta: RequestMeta
@@ -903,7 +979,9 @@ class ExplainResponse(Message):
     clock_ns: b.int
     staleness: Staleness
     now_unix_ms: b.int
-    def __init__(_self, *, world: WorldView | None = ..., missing: b.bytes | None = ..., missing_count: b.int | None = ..., places: b.int | None = ..., missing_places: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., orders: t.Iterable[DueOrder] | None = ..., order_count: b.int | None = ..., next: t.Iterable[NextAction] | None = ..., notes: t.Iterable[b.str] | None = ..., events: t.Iterable[Event] | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
+    queue_note: b.str
+    team_limit: b.str
+    def __init__(_self, *, world: WorldView | None = ..., missing: b.bytes | None = ..., missing_count: b.int | None = ..., places: b.int | None = ..., missing_places: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., orders: t.Iterable[DueOrder] | None = ..., order_count: b.int | None = ..., next: t.Iterable[NextAction] | None = ..., notes: t.Iterable[b.str] | None = ..., events: t.Iterable[Event] | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ..., now_unix_ms: b.int | None = ..., queue_note: b.str | None = ..., team_limit: b.str | None = ...) -> None: ...
 
 class DueOrder(Message):
     id: b.int
@@ -1201,49 +1279,6 @@ class CommitArchiveRequest(Request[CommitArchiveResponse]):
 
 class CommitArchiveResponse(Message):
     def __init__(_self) -> None: ...
-Reason: _Enum
-REASON_UNSPECIFIED: b.int
-REASON_NO_LEADER: b.int
-REASON_NOT_LEADER: b.int
-REASON_DROPPED: b.int
-REASON_NOT_SERVING: b.int
-REASON_OUTCOME_UNKNOWN: b.int
-REASON_FULL: b.int
-REASON_DISK: b.int
-REASON_NOT_FOUND: b.int
-REASON_ALREADY_EXISTS: b.int
-REASON_CONTRADICTS: b.int
-REASON_WORLD_STOPPING: b.int
-REASON_WORLD_ENDED: b.int
-REASON_SYSTEM_STOPPING: b.int
-REASON_STALE: b.int
-REASON_REQUEST_TOO_OLD: b.int
-REASON_RANK_OUT_OF_RANGE: b.int
-REASON_INVALID: b.int
-REASON_REQUEST_ID_REUSED: b.int
-REASON_SUPERSEDED: b.int
-REASON_RESTORING: b.int
-REASON_BAD_STATE_FILE: b.int
-REASON_INTERNAL: b.int
-REASON_UNSUPPORTED: b.int
-REASON_UNKNOWN_CALLER: b.int
-REASON_NOT_ALLOWED: b.int
-
-class Refusal(Message):
-    reason: b.int
-    message: b.str
-    field: b.str
-    number: b.int
-    leader: LeaderHint
-    final: b.bool
-    def __init__(_self, *, reason: b.int | None = ..., message: b.str | None = ..., field: b.str | None = ..., number: b.int | None = ..., leader: LeaderHint | None = ..., final: b.bool | None = ...) -> None: ...
-
-class LeaderHint(Message):
-    node: b.str
-    address: b.str
-    epoch: b.int
-    raft_term: b.int
-    def __init__(_self, *, node: b.str | None = ..., address: b.str | None = ..., epoch: b.int | None = ..., raft_term: b.int | None = ...) -> None: ...
 
 class Settings(Message):
     timeouts: Timeouts
@@ -1845,6 +1880,18 @@ class RoleAddressResponse(Message):
     port: b.int
     def __init__(_self, *, address: b.str | None = ..., port: b.int | None = ...) -> None: ...
 
+class AttendRequest(Message):
+    End: _Enum
+    END_UNSPECIFIED: b.int
+    END_KILLED: b.int
+    END_DONE: b.int
+    lease: b.bytes
+    end: b.int
+    def __init__(_self, *, lease: b.bytes | None = ..., end: b.int | None = ...) -> None: ...
+
+class AttendResponse(Message):
+    def __init__(_self) -> None: ...
+
 class JobSummary(Message):
     Kind: _Enum
     KIND_UNSPECIFIED: b.int
@@ -1908,7 +1955,11 @@ class JobSummary(Message):
     submitter: b.str
     trouble: Trouble
     shortage: b.int
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ...) -> None: ...
+    possible_partitions: t.MutableSequence[b.str]
+    batch: BatchRecord
+    latest_run: LatestRun
+    detail: Detail
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str
@@ -1963,6 +2014,29 @@ class FindJobResponse(Message):
     now_unix_ms: b.int
     def __init__(_self, *, job: JobSummary | None = ..., part: FindJobResponse.Part | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
 
+class BatchRecord(Message):
+    name: b.str
+    user: b.str
+    account: b.str
+    qos: b.str
+    partition: b.str
+    comment: b.str
+    cpus: b.int
+    rank_milli_cpus: b.int
+    rank_memory_bytes: b.int
+    priority: b.int
+    def __init__(_self, *, name: b.str | None = ..., user: b.str | None = ..., account: b.str | None = ..., qos: b.str | None = ..., partition: b.str | None = ..., comment: b.str | None = ..., cpus: b.int | None = ..., rank_milli_cpus: b.int | None = ..., rank_memory_bytes: b.int | None = ..., priority: b.int | None = ...) -> None: ...
+
+class LatestRun(Message):
+    status: b.int
+    attempt: b.int
+    started_unix_ms: b.int
+    ran_ns: b.int
+    time_limit_ns: b.int
+    hosts: b.str
+    host_count: b.int
+    def __init__(_self, *, status: b.int | None = ..., attempt: b.int | None = ..., started_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., hosts: b.str | None = ..., host_count: b.int | None = ...) -> None: ...
+
 class ExecRequest(Message):
     start: ExecStart
     input: ExecInput
@@ -1981,7 +2055,8 @@ class ExecStart(Message):
     ssh: b.bool
     resumable: b.bool
     resume: ExecResume
-    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., all: b.bool | None = ..., parallel: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., launch: b.str | None = ..., ssh: b.bool | None = ..., resumable: b.bool | None = ..., resume: ExecResume | None = ...) -> None: ...
+    lease: b.bytes
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., all: b.bool | None = ..., parallel: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., launch: b.str | None = ..., ssh: b.bool | None = ..., resumable: b.bool | None = ..., resume: ExecResume | None = ..., lease: b.bytes | None = ...) -> None: ...
 
 class ExecResume(Message):
     generation: b.int
@@ -2012,7 +2087,8 @@ class ExecClaim(Message):
     world: b.str
     generation: b.int
     rank: b.int
-    def __init__(_self, *, key: b.bytes | None = ..., owner: Caller | None = ..., world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ...) -> None: ...
+    lease: b.bytes
+    def __init__(_self, *, key: b.bytes | None = ..., owner: Caller | None = ..., world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., lease: b.bytes | None = ...) -> None: ...
 
 class ServeExecRequest(Message):
     claim: ExecClaim
@@ -2484,7 +2560,8 @@ class StopRankOrder(Message):
     operation: b.int
     proc_timeout_ns: b.int
     reason: b.str
-    def __init__(_self, *, proc: ProcRef | None = ..., spawned_by: b.int | None = ..., operation: b.int | None = ..., proc_timeout_ns: b.int | None = ..., reason: b.str | None = ...) -> None: ...
+    at_time_limit: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., spawned_by: b.int | None = ..., operation: b.int | None = ..., proc_timeout_ns: b.int | None = ..., reason: b.str | None = ..., at_time_limit: b.bool | None = ...) -> None: ...
 
 class Started(Message):
     proc: ProcRef
@@ -2540,11 +2617,13 @@ class Notices(Message):
         warning: b.int
         warn_signal: b.int
         hang: b.str
-        def __init__(_self, *, order: b.int | None = ..., preempted: b.bool | None = ..., preempted_in_ns: b.int | None = ..., warning: b.int | None = ..., warn_signal: b.int | None = ..., hang: b.str | None = ...) -> None: ...
+        gpus_out: b.int
+        def __init__(_self, *, order: b.int | None = ..., preempted: b.bool | None = ..., preempted_in_ns: b.int | None = ..., warning: b.int | None = ..., warn_signal: b.int | None = ..., hang: b.str | None = ..., gpus_out: b.int | None = ...) -> None: ...
     host: ProcRef
     runs: t.MutableSequence[Notices.Notice]
     released: t.MutableSequence[b.int]
-    def __init__(_self, *, host: ProcRef | None = ..., runs: t.Iterable[Notices.Notice] | None = ..., released: t.Iterable[b.int] | None = ...) -> None: ...
+    prefetch: t.MutableSequence[SpawnOrder]
+    def __init__(_self, *, host: ProcRef | None = ..., runs: t.Iterable[Notices.Notice] | None = ..., released: t.Iterable[b.int] | None = ..., prefetch: t.Iterable[SpawnOrder] | None = ...) -> None: ...
 
 class Signalled(Message):
     id: b.int
@@ -2623,11 +2702,16 @@ class Confirm(Message):
         proc: ProcRef
         order: b.int
         def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ...) -> None: ...
+    class Prefetched(Message):
+        generation: b.int
+        has_image: b.bool
+        def __init__(_self, *, generation: b.int | None = ..., has_image: b.bool | None = ...) -> None: ...
     proc: ProcRef
     highest_order: b.int
     master_ports: t.MutableSequence[MasterPort]
     fetched: t.MutableSequence[Confirm.Fetched]
-    def __init__(_self, *, proc: ProcRef | None = ..., highest_order: b.int | None = ..., master_ports: t.Iterable[MasterPort] | None = ..., fetched: t.Iterable[Confirm.Fetched] | None = ...) -> None: ...
+    prefetched: t.MutableSequence[Confirm.Prefetched]
+    def __init__(_self, *, proc: ProcRef | None = ..., highest_order: b.int | None = ..., master_ports: t.Iterable[MasterPort] | None = ..., fetched: t.Iterable[Confirm.Fetched] | None = ..., prefetched: t.Iterable[Confirm.Prefetched] | None = ...) -> None: ...
 
 class MasterPort(Message):
     world: b.str

@@ -37,7 +37,7 @@ type TimeAccount struct {
 	RepeatedMs uint64 `protobuf:"varint,5,opt,name=repeated_ms,json=repeatedMs,proto3" json:"repeated_ms,omitempty"`
 	// From the last progress until a failure was noticed.
 	StuckMs uint64 `protobuf:"varint,6,opt,name=stuck_ms,json=stuckMs,proto3" json:"stuck_ms,omitempty"`
-	// From then until the next attempt starts, without waiting_ms.
+	// From then until the next attempt starts or the world ends, without waiting_ms.
 	RestartingMs uint64 `protobuf:"varint,7,opt,name=restarting_ms,json=restartingMs,proto3" json:"restarting_ms,omitempty"`
 	// Waits for hosts.
 	WaitingMs uint64 `protobuf:"varint,8,opt,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty"`

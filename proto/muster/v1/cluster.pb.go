@@ -693,7 +693,7 @@ type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One of "no-leader", "unreachable", "node", "disk", "clock", "flags", "saves", "restore",
 	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals", "rotation", "expiry",
-	// "host", "uploads", "copy" and "damage". More may follow.
+	// "host", "uploads", "copy", "damage" and "throttled". More may follow.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The node that it concerns; empty for the whole cluster.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`

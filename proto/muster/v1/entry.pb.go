@@ -2099,7 +2099,9 @@ type Due struct {
 	// Generations of worlds that have been idle on their hosts for max-grace.
 	Idle []uint64 `protobuf:"varint,371,rep,packed,name=idle,proto3" json:"idle,omitempty"`
 	// Numbers of the hosts whose planned drain begins.
-	Drains        []uint32 `protobuf:"varint,352,rep,packed,name=drains,proto3" json:"drains,omitempty"`
+	Drains []uint32 `protobuf:"varint,352,rep,packed,name=drains,proto3" json:"drains,omitempty"`
+	// Generations of worlds whose WorldRecord.stop_deadline_ns has passed.
+	WorldStops    []uint64 `protobuf:"varint,620,rep,packed,name=world_stops,json=worldStops,proto3" json:"world_stops,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2249,6 +2251,13 @@ func (x *Due) GetIdle() []uint64 {
 func (x *Due) GetDrains() []uint32 {
 	if x != nil {
 		return x.Drains
+	}
+	return nil
+}
+
+func (x *Due) GetWorldStops() []uint64 {
+	if x != nil {
+		return x.WorldStops
 	}
 	return nil
 }
@@ -2819,7 +2828,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +
 	"\x06silent\x18\x03 \x01(\rR\x06silent\"2\n" +
 	"\x06Expire\x12(\n" +
-	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\x9b\x04\n" +
+	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xbd\x04\n" +
 	"\x03Due\x12-\n" +
 	"\x06starts\x18\x01 \x03(\v2\x15.muster.v1.WorldSinceR\x06starts\x123\n" +
 	"\tevictions\x18\x02 \x03(\v2\x15.muster.v1.WorldSinceR\tevictions\x12\x14\n" +
@@ -2841,7 +2850,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\agrowths\x18\xdc\x01 \x03(\x04R\agrowths\x12\x1d\n" +
 	"\toverstays\x18\xf2\x02 \x03(\x04R\toverstays\x12\x13\n" +
 	"\x04idle\x18\xf3\x02 \x03(\x04R\x04idle\x12\x17\n" +
-	"\x06drains\x18\xe0\x02 \x03(\rR\x06drains\"G\n" +
+	"\x06drains\x18\xe0\x02 \x03(\rR\x06drains\x12 \n" +
+	"\vworld_stops\x18\xec\x04 \x03(\x04R\n" +
+	"worldStops\"G\n" +
 	"\n" +
 	"WorldSince\x12\x1e\n" +
 	"\n" +

@@ -169,7 +169,10 @@ type ExecStart struct {
 	// ExecResponse.generation.
 	Resumable bool `protobuf:"varint,8,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	// Present: the call continues one that has broken, and repeats its other fields.
-	Resume        *ExecResume `protobuf:"bytes,301,opt,name=resume,proto3" json:"resume,omitempty"`
+	Resume *ExecResume `protobuf:"bytes,301,opt,name=resume,proto3" json:"resume,omitempty"`
+	// Not empty: commands that can resume wait for their caller as long as this lease lasts, instead
+	// of a minute. See JobService.Attend. Older rules and older hosts ignore it.
+	Lease         []byte `protobuf:"bytes,9,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -270,6 +273,13 @@ func (x *ExecStart) GetResumable() bool {
 func (x *ExecStart) GetResume() *ExecResume {
 	if x != nil {
 		return x.Resume
+	}
+	return nil
+}
+
+func (x *ExecStart) GetLease() []byte {
+	if x != nil {
+		return x.Lease
 	}
 	return nil
 }
@@ -529,7 +539,9 @@ type ExecClaim struct {
 	// Generation of the world.
 	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
 	// The rank.
-	Rank          uint32 `protobuf:"varint,5,opt,name=rank,proto3" json:"rank,omitempty"`
+	Rank uint32 `protobuf:"varint,5,opt,name=rank,proto3" json:"rank,omitempty"`
+	// As ExecStart.lease.
+	Lease         []byte `protobuf:"bytes,600,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -597,6 +609,13 @@ func (x *ExecClaim) GetRank() uint32 {
 		return x.Rank
 	}
 	return 0
+}
+
+func (x *ExecClaim) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
 }
 
 // ServeExecRequest is a message from the host of a command that can resume.
@@ -1789,7 +1808,7 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x05input\x18\x02 \x01(\v2\x14.muster.v1.ExecInputH\x00R\x05input\x12(\n" +
 	"\x0fcredit_for_rank\x18\x03 \x01(\rH\x00R\rcreditForRank\x123\n" +
 	"\asegment\x18\xac\x02 \x01(\v2\x16.muster.v1.ExecSegmentH\x00R\asegmentB\x06\n" +
-	"\x04body\"\xab\x02\n" +
+	"\x04body\"\xc1\x02\n" +
 	"\tExecStart\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x10\n" +
@@ -1800,7 +1819,8 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x06launch\x18\a \x01(\tR\x06launch\x12\x11\n" +
 	"\x03ssh\x18\xac\x02 \x01(\bR\x03ssh\x12\x1c\n" +
 	"\tresumable\x18\b \x01(\bR\tresumable\x12.\n" +
-	"\x06resume\x18\xad\x02 \x01(\v2\x15.muster.v1.ExecResumeR\x06resume\"\x9a\x01\n" +
+	"\x06resume\x18\xad\x02 \x01(\v2\x15.muster.v1.ExecResumeR\x06resume\x12\x14\n" +
+	"\x05lease\x18\t \x01(\fR\x05lease\"\x9a\x01\n" +
 	"\n" +
 	"ExecResume\x12\x1e\n" +
 	"\n" +
@@ -1821,7 +1841,7 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x1a\n" +
 	"\bconsumed\x18\x04 \x01(\x04R\bconsumed\x12\x16\n" +
-	"\x06window\x18\x05 \x01(\rR\x06window\"\x90\x01\n" +
+	"\x06window\x18\x05 \x01(\rR\x06window\"\xa7\x01\n" +
 	"\tExecClaim\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12'\n" +
 	"\x05owner\x18\x02 \x01(\v2\x11.muster.v1.CallerR\x05owner\x12\x14\n" +
@@ -1829,7 +1849,8 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
-	"\x04rank\x18\x05 \x01(\rR\x04rank\"|\n" +
+	"\x04rank\x18\x05 \x01(\rR\x04rank\x12\x15\n" +
+	"\x05lease\x18\xd8\x04 \x01(\fR\x05lease\"|\n" +
 	"\x10ServeExecRequest\x12,\n" +
 	"\x05claim\x18\x01 \x01(\v2\x14.muster.v1.ExecClaimH\x00R\x05claim\x122\n" +
 	"\asegment\x18\x02 \x01(\v2\x16.muster.v1.ExecSegmentH\x00R\asegmentB\x06\n" +

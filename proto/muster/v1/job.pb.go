@@ -74,6 +74,59 @@ func (RoleCondition_Until) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_job_proto_rawDescGZIP(), []int{2, 0}
 }
 
+// End is why a caller ends its lease.
+type AttendRequest_End int32
+
+const (
+	// It holds the lease as long as the call lasts.
+	AttendRequest_END_UNSPECIFIED AttendRequest_End = 0
+	// The process has died. Its commands and jobs end at once.
+	AttendRequest_END_KILLED AttendRequest_End = 1
+	// The process is done. Its commands end at once, and its jobs get time to end by themselves.
+	AttendRequest_END_DONE AttendRequest_End = 2
+)
+
+// Enum value maps for AttendRequest_End.
+var (
+	AttendRequest_End_name = map[int32]string{
+		0: "END_UNSPECIFIED",
+		1: "END_KILLED",
+		2: "END_DONE",
+	}
+	AttendRequest_End_value = map[string]int32{
+		"END_UNSPECIFIED": 0,
+		"END_KILLED":      1,
+		"END_DONE":        2,
+	}
+)
+
+func (x AttendRequest_End) Enum() *AttendRequest_End {
+	p := new(AttendRequest_End)
+	*p = x
+	return p
+}
+
+func (x AttendRequest_End) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AttendRequest_End) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_job_proto_enumTypes[1].Descriptor()
+}
+
+func (AttendRequest_End) Type() protoreflect.EnumType {
+	return &file_muster_v1_job_proto_enumTypes[1]
+}
+
+func (x AttendRequest_End) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AttendRequest_End.Descriptor instead.
+func (AttendRequest_End) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_job_proto_rawDescGZIP(), []int{18, 0}
+}
+
 // JobSpec is a set of worlds with one name and one fate. Replica N of a role is the world
 // JOB-ROLE-N, and task N of an array is the world JOB-N.
 type JobSpec struct {
@@ -1706,6 +1759,98 @@ func (x *RoleAddressResponse) GetPort() uint32 {
 	return 0
 }
 
+// AttendRequest holds or ends the lease of a caller.
+type AttendRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 16 random bytes, which the caller chooses. They mean nothing for another owner.
+	Lease []byte `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	// If set, the call ends after its one response.
+	End           AttendRequest_End `protobuf:"varint,2,opt,name=end,proto3,enum=muster.v1.AttendRequest_End" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttendRequest) Reset() {
+	*x = AttendRequest{}
+	mi := &file_muster_v1_job_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttendRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttendRequest) ProtoMessage() {}
+
+func (x *AttendRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttendRequest.ProtoReflect.Descriptor instead.
+func (*AttendRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *AttendRequest) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *AttendRequest) GetEnd() AttendRequest_End {
+	if x != nil {
+		return x.End
+	}
+	return AttendRequest_END_UNSPECIFIED
+}
+
+// AttendResponse is sent once, when the leader has noted the request.
+type AttendResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttendResponse) Reset() {
+	*x = AttendResponse{}
+	mi := &file_muster_v1_job_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttendResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttendResponse) ProtoMessage() {}
+
+func (x *AttendResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttendResponse.ProtoReflect.Descriptor instead.
+func (*AttendResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_proto_rawDescGZIP(), []int{19}
+}
+
 // Range is the indexes first, first + step, and so on up to last.
 type Array_Range struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1721,7 +1866,7 @@ type Array_Range struct {
 
 func (x *Array_Range) Reset() {
 	*x = Array_Range{}
-	mi := &file_muster_v1_job_proto_msgTypes[18]
+	mi := &file_muster_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1878,7 @@ func (x *Array_Range) String() string {
 func (*Array_Range) ProtoMessage() {}
 
 func (x *Array_Range) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[18]
+	mi := &file_muster_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1934,7 @@ type TasksResponse_Task struct {
 
 func (x *TasksResponse_Task) Reset() {
 	*x = TasksResponse_Task{}
-	mi := &file_muster_v1_job_proto_msgTypes[19]
+	mi := &file_muster_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1946,7 @@ func (x *TasksResponse_Task) String() string {
 func (*TasksResponse_Task) ProtoMessage() {}
 
 func (x *TasksResponse_Task) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[19]
+	mi := &file_muster_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +2003,7 @@ type ChangeJobRequest_Stop struct {
 
 func (x *ChangeJobRequest_Stop) Reset() {
 	*x = ChangeJobRequest_Stop{}
-	mi := &file_muster_v1_job_proto_msgTypes[20]
+	mi := &file_muster_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2015,7 @@ func (x *ChangeJobRequest_Stop) String() string {
 func (*ChangeJobRequest_Stop) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Stop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[20]
+	mi := &file_muster_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +2058,7 @@ type ChangeJobRequest_Scale struct {
 
 func (x *ChangeJobRequest_Scale) Reset() {
 	*x = ChangeJobRequest_Scale{}
-	mi := &file_muster_v1_job_proto_msgTypes[21]
+	mi := &file_muster_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +2070,7 @@ func (x *ChangeJobRequest_Scale) String() string {
 func (*ChangeJobRequest_Scale) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Scale) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[21]
+	mi := &file_muster_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2109,7 @@ type ChangeJobRequest_Retry struct {
 
 func (x *ChangeJobRequest_Retry) Reset() {
 	*x = ChangeJobRequest_Retry{}
-	mi := &file_muster_v1_job_proto_msgTypes[22]
+	mi := &file_muster_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2121,7 @@ func (x *ChangeJobRequest_Retry) String() string {
 func (*ChangeJobRequest_Retry) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[22]
+	mi := &file_muster_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2146,7 @@ type ChangeJobRequest_Again struct {
 
 func (x *ChangeJobRequest_Again) Reset() {
 	*x = ChangeJobRequest_Again{}
-	mi := &file_muster_v1_job_proto_msgTypes[23]
+	mi := &file_muster_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2013,7 +2158,7 @@ func (x *ChangeJobRequest_Again) String() string {
 func (*ChangeJobRequest_Again) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Again) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[23]
+	mi := &file_muster_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2038,7 +2183,7 @@ type ChangeJobRequest_Delete struct {
 
 func (x *ChangeJobRequest_Delete) Reset() {
 	*x = ChangeJobRequest_Delete{}
-	mi := &file_muster_v1_job_proto_msgTypes[24]
+	mi := &file_muster_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2195,7 @@ func (x *ChangeJobRequest_Delete) String() string {
 func (*ChangeJobRequest_Delete) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[24]
+	mi := &file_muster_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2387,16 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\areplica\x18\x03 \x01(\rR\areplica\"C\n" +
 	"\x13RoleAddressResponse\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
-	"\x04port\x18\x02 \x01(\rR\x04portB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x04port\x18\x02 \x01(\rR\x04port\"\x8f\x01\n" +
+	"\rAttendRequest\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12.\n" +
+	"\x03end\x18\x02 \x01(\x0e2\x1c.muster.v1.AttendRequest.EndR\x03end\"8\n" +
+	"\x03End\x12\x13\n" +
+	"\x0fEND_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"END_KILLED\x10\x01\x12\f\n" +
+	"\bEND_DONE\x10\x02\"\x10\n" +
+	"\x0eAttendResponseB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_job_proto_rawDescOnce sync.Once
@@ -2256,87 +2410,91 @@ func file_muster_v1_job_proto_rawDescGZIP() []byte {
 	return file_muster_v1_job_proto_rawDescData
 }
 
-var file_muster_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_muster_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_muster_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_muster_v1_job_proto_goTypes = []any{
 	(RoleCondition_Until)(0),        // 0: muster.v1.RoleCondition.Until
-	(*JobSpec)(nil),                 // 1: muster.v1.JobSpec
-	(*RoleSpec)(nil),                // 2: muster.v1.RoleSpec
-	(*RoleCondition)(nil),           // 3: muster.v1.RoleCondition
-	(*Array)(nil),                   // 4: muster.v1.Array
-	(*Dependency)(nil),              // 5: muster.v1.Dependency
-	(*SubmitJobRequest)(nil),        // 6: muster.v1.SubmitJobRequest
-	(*SubmitJobResponse)(nil),       // 7: muster.v1.SubmitJobResponse
-	(*JobsRequest)(nil),             // 8: muster.v1.JobsRequest
-	(*JobsResponse)(nil),            // 9: muster.v1.JobsResponse
-	(*JobView)(nil),                 // 10: muster.v1.JobView
-	(*RoleView)(nil),                // 11: muster.v1.RoleView
-	(*ReplicaView)(nil),             // 12: muster.v1.ReplicaView
-	(*TasksRequest)(nil),            // 13: muster.v1.TasksRequest
-	(*TasksResponse)(nil),           // 14: muster.v1.TasksResponse
-	(*ChangeJobRequest)(nil),        // 15: muster.v1.ChangeJobRequest
-	(*ChangeJobResponse)(nil),       // 16: muster.v1.ChangeJobResponse
-	(*RoleAddressRequest)(nil),      // 17: muster.v1.RoleAddressRequest
-	(*RoleAddressResponse)(nil),     // 18: muster.v1.RoleAddressResponse
-	(*Array_Range)(nil),             // 19: muster.v1.Array.Range
-	(*TasksResponse_Task)(nil),      // 20: muster.v1.TasksResponse.Task
-	(*ChangeJobRequest_Stop)(nil),   // 21: muster.v1.ChangeJobRequest.Stop
-	(*ChangeJobRequest_Scale)(nil),  // 22: muster.v1.ChangeJobRequest.Scale
-	(*ChangeJobRequest_Retry)(nil),  // 23: muster.v1.ChangeJobRequest.Retry
-	(*ChangeJobRequest_Again)(nil),  // 24: muster.v1.ChangeJobRequest.Again
-	(*ChangeJobRequest_Delete)(nil), // 25: muster.v1.ChangeJobRequest.Delete
-	(*Environment)(nil),             // 26: muster.v1.Environment
-	(*WorldSpec)(nil),               // 27: muster.v1.WorldSpec
-	(*Label)(nil),                   // 28: muster.v1.Label
-	(*RestartPolicy)(nil),           // 29: muster.v1.RestartPolicy
-	(*RequestMeta)(nil),             // 30: muster.v1.RequestMeta
-	(*Staleness)(nil),               // 31: muster.v1.Staleness
-	(*Condition)(nil),               // 32: muster.v1.Condition
-	(*Cause)(nil),                   // 33: muster.v1.Cause
-	(*TimeAccount)(nil),             // 34: muster.v1.TimeAccount
-	(*Trouble)(nil),                 // 35: muster.v1.Trouble
-	(Status)(0),                     // 36: muster.v1.Status
-	(*ImageLogin)(nil),              // 37: muster.v1.ImageLogin
-	(Failure)(0),                    // 38: muster.v1.Failure
+	(AttendRequest_End)(0),          // 1: muster.v1.AttendRequest.End
+	(*JobSpec)(nil),                 // 2: muster.v1.JobSpec
+	(*RoleSpec)(nil),                // 3: muster.v1.RoleSpec
+	(*RoleCondition)(nil),           // 4: muster.v1.RoleCondition
+	(*Array)(nil),                   // 5: muster.v1.Array
+	(*Dependency)(nil),              // 6: muster.v1.Dependency
+	(*SubmitJobRequest)(nil),        // 7: muster.v1.SubmitJobRequest
+	(*SubmitJobResponse)(nil),       // 8: muster.v1.SubmitJobResponse
+	(*JobsRequest)(nil),             // 9: muster.v1.JobsRequest
+	(*JobsResponse)(nil),            // 10: muster.v1.JobsResponse
+	(*JobView)(nil),                 // 11: muster.v1.JobView
+	(*RoleView)(nil),                // 12: muster.v1.RoleView
+	(*ReplicaView)(nil),             // 13: muster.v1.ReplicaView
+	(*TasksRequest)(nil),            // 14: muster.v1.TasksRequest
+	(*TasksResponse)(nil),           // 15: muster.v1.TasksResponse
+	(*ChangeJobRequest)(nil),        // 16: muster.v1.ChangeJobRequest
+	(*ChangeJobResponse)(nil),       // 17: muster.v1.ChangeJobResponse
+	(*RoleAddressRequest)(nil),      // 18: muster.v1.RoleAddressRequest
+	(*RoleAddressResponse)(nil),     // 19: muster.v1.RoleAddressResponse
+	(*AttendRequest)(nil),           // 20: muster.v1.AttendRequest
+	(*AttendResponse)(nil),          // 21: muster.v1.AttendResponse
+	(*Array_Range)(nil),             // 22: muster.v1.Array.Range
+	(*TasksResponse_Task)(nil),      // 23: muster.v1.TasksResponse.Task
+	(*ChangeJobRequest_Stop)(nil),   // 24: muster.v1.ChangeJobRequest.Stop
+	(*ChangeJobRequest_Scale)(nil),  // 25: muster.v1.ChangeJobRequest.Scale
+	(*ChangeJobRequest_Retry)(nil),  // 26: muster.v1.ChangeJobRequest.Retry
+	(*ChangeJobRequest_Again)(nil),  // 27: muster.v1.ChangeJobRequest.Again
+	(*ChangeJobRequest_Delete)(nil), // 28: muster.v1.ChangeJobRequest.Delete
+	(*Environment)(nil),             // 29: muster.v1.Environment
+	(*WorldSpec)(nil),               // 30: muster.v1.WorldSpec
+	(*Label)(nil),                   // 31: muster.v1.Label
+	(*RestartPolicy)(nil),           // 32: muster.v1.RestartPolicy
+	(*RequestMeta)(nil),             // 33: muster.v1.RequestMeta
+	(*Staleness)(nil),               // 34: muster.v1.Staleness
+	(*Condition)(nil),               // 35: muster.v1.Condition
+	(*Cause)(nil),                   // 36: muster.v1.Cause
+	(*TimeAccount)(nil),             // 37: muster.v1.TimeAccount
+	(*Trouble)(nil),                 // 38: muster.v1.Trouble
+	(Status)(0),                     // 39: muster.v1.Status
+	(*ImageLogin)(nil),              // 40: muster.v1.ImageLogin
+	(Failure)(0),                    // 41: muster.v1.Failure
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
-	2,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
-	4,  // 1: muster.v1.JobSpec.array:type_name -> muster.v1.Array
-	5,  // 2: muster.v1.JobSpec.after:type_name -> muster.v1.Dependency
-	26, // 3: muster.v1.JobSpec.environment:type_name -> muster.v1.Environment
-	27, // 4: muster.v1.RoleSpec.world:type_name -> muster.v1.WorldSpec
-	28, // 5: muster.v1.RoleSpec.labels:type_name -> muster.v1.Label
-	3,  // 6: muster.v1.RoleSpec.after:type_name -> muster.v1.RoleCondition
-	29, // 7: muster.v1.RoleSpec.job_restart:type_name -> muster.v1.RestartPolicy
+	3,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
+	5,  // 1: muster.v1.JobSpec.array:type_name -> muster.v1.Array
+	6,  // 2: muster.v1.JobSpec.after:type_name -> muster.v1.Dependency
+	29, // 3: muster.v1.JobSpec.environment:type_name -> muster.v1.Environment
+	30, // 4: muster.v1.RoleSpec.world:type_name -> muster.v1.WorldSpec
+	31, // 5: muster.v1.RoleSpec.labels:type_name -> muster.v1.Label
+	4,  // 6: muster.v1.RoleSpec.after:type_name -> muster.v1.RoleCondition
+	32, // 7: muster.v1.RoleSpec.job_restart:type_name -> muster.v1.RestartPolicy
 	0,  // 8: muster.v1.RoleCondition.until:type_name -> muster.v1.RoleCondition.Until
-	19, // 9: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
-	30, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
-	1,  // 11: muster.v1.SubmitJobRequest.spec:type_name -> muster.v1.JobSpec
-	10, // 12: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
-	31, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
-	1,  // 14: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
-	32, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
-	11, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
-	33, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
-	34, // 18: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
-	35, // 19: muster.v1.JobView.trouble:type_name -> muster.v1.Trouble
-	12, // 20: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
-	36, // 21: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
-	20, // 22: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
-	30, // 23: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
-	21, // 24: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
-	22, // 25: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
-	23, // 26: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
-	25, // 27: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
-	24, // 28: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
-	37, // 29: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
-	36, // 30: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	38, // 31: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	22, // 9: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
+	33, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
+	2,  // 11: muster.v1.SubmitJobRequest.spec:type_name -> muster.v1.JobSpec
+	11, // 12: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
+	34, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
+	2,  // 14: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
+	35, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
+	12, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
+	36, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
+	37, // 18: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
+	38, // 19: muster.v1.JobView.trouble:type_name -> muster.v1.Trouble
+	13, // 20: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
+	39, // 21: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
+	23, // 22: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
+	33, // 23: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
+	24, // 24: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
+	25, // 25: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
+	26, // 26: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
+	28, // 27: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
+	27, // 28: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
+	40, // 29: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
+	1,  // 30: muster.v1.AttendRequest.end:type_name -> muster.v1.AttendRequest.End
+	39, // 31: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	41, // 32: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }
@@ -2357,14 +2515,14 @@ func file_muster_v1_job_proto_init() {
 		(*ChangeJobRequest_Delete_)(nil),
 		(*ChangeJobRequest_Again_)(nil),
 	}
-	file_muster_v1_job_proto_msgTypes[19].OneofWrappers = []any{}
+	file_muster_v1_job_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_job_proto_rawDesc), len(file_muster_v1_job_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   25,
+			NumEnums:      2,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

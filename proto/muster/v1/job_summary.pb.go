@@ -234,7 +234,7 @@ type JobSummary struct {
 	EndedUnixMs int64 `protobuf:"varint,14,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`
 	// How long it has run; of an array or a job of roles, the time since its start.
 	RanNs int64 `protobuf:"varint,15,opt,name=ran_ns,json=ranNs,proto3" json:"ran_ns,omitempty"`
-	// Its time limit; of an array, that of each task. 0 = none.
+	// Its time limit; of an array, that of most unfinished tasks. 0 = none.
 	TimeLimitNs int64 `protobuf:"varint,16,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
 	// Why it waits, restarts or has ended; for a failure, the first cause.
 	Reason string `protobuf:"bytes,17,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -280,7 +280,17 @@ type JobSummary struct {
 	// Present while it needs its owner.
 	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	// Of a job that waits for hosts, or of its first part that does.
-	Shortage      JobSummary_Shortage `protobuf:"varint,531,opt,name=shortage,proto3,enum=muster.v1.JobSummary_Shortage" json:"shortage,omitempty"`
+	Shortage JobSummary_Shortage `protobuf:"varint,531,opt,name=shortage,proto3,enum=muster.v1.JobSummary_Shortage" json:"shortage,omitempty"`
+	// Of a job that waits: the values of the label `partition` on the hosts that could run it, sorted.
+	// "" stands for hosts without that label. Absent if unknown, or if all hosts have the same value.
+	PossiblePartitions []string `protobuf:"bytes,630,rep,name=possible_partitions,json=possiblePartitions,proto3" json:"possible_partitions,omitempty"`
+	// Absent before rules of version 6, and for a living job in a brief listing.
+	Batch *BatchRecord `protobuf:"bytes,610,opt,name=batch,proto3" json:"batch,omitempty"`
+	// Of a job that consists of one world. Absent before rules of version 6, and may be absent until
+	// the job has had hosts.
+	LatestRun *LatestRun `protobuf:"bytes,611,opt,name=latest_run,json=latestRun,proto3" json:"latest_run,omitempty"`
+	// Condition.detail.
+	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -579,6 +589,34 @@ func (x *JobSummary) GetShortage() JobSummary_Shortage {
 		return x.Shortage
 	}
 	return JobSummary_SHORTAGE_UNSPECIFIED
+}
+
+func (x *JobSummary) GetPossiblePartitions() []string {
+	if x != nil {
+		return x.PossiblePartitions
+	}
+	return nil
+}
+
+func (x *JobSummary) GetBatch() *BatchRecord {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *JobSummary) GetLatestRun() *LatestRun {
+	if x != nil {
+		return x.LatestRun
+	}
+	return nil
+}
+
+func (x *JobSummary) GetDetail() *Detail {
+	if x != nil {
+		return x.Detail
+	}
+	return nil
 }
 
 // ImagePull is the progress of the host that is furthest behind with the image of a job.
@@ -1012,6 +1050,237 @@ func (x *FindJobResponse) GetNowUnixMs() int64 {
 	return 0
 }
 
+// BatchRecord has the facts by which Slurm's commands account for a job. Only jobs of sbatch,
+// salloc and srun have its texts. A text is absent if the job has the default. It is present but
+// empty if it was too long for the history, which keeps 256 bytes for the name and 128 for each
+// other text. Callers that may not read a private job get no account, QOS or comment.
+type BatchRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The value of --job-name, or the name of the script.
+	Name *string `protobuf:"bytes,1,opt,name=name,proto3,oneof" json:"name,omitempty"`
+	// The Unix name of the submitter. It grants nothing.
+	User *string `protobuf:"bytes,2,opt,name=user,proto3,oneof" json:"user,omitempty"`
+	// The value of --account.
+	Account *string `protobuf:"bytes,3,opt,name=account,proto3,oneof" json:"account,omitempty"`
+	// The value of --qos.
+	Qos *string `protobuf:"bytes,4,opt,name=qos,proto3,oneof" json:"qos,omitempty"`
+	// The partition that the job has asked for.
+	Partition *string `protobuf:"bytes,5,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// The value of --comment.
+	Comment *string `protobuf:"bytes,6,opt,name=comment,proto3,oneof" json:"comment,omitempty"`
+	// The CPUs that sbatch has requested for all nodes together; 0 for other jobs.
+	Cpus uint64 `protobuf:"varint,7,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	// As Resources.milli_cpus; of several roles, that of the first.
+	RankMilliCpus uint32 `protobuf:"varint,8,opt,name=rank_milli_cpus,json=rankMilliCpus,proto3" json:"rank_milli_cpus,omitempty"`
+	// As Resources.memory_bytes, likewise.
+	RankMemoryBytes uint64 `protobuf:"varint,9,opt,name=rank_memory_bytes,json=rankMemoryBytes,proto3" json:"rank_memory_bytes,omitempty"`
+	// As WorldSpec.priority, likewise.
+	Priority      int32 `protobuf:"zigzag32,10,opt,name=priority,proto3" json:"priority,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchRecord) Reset() {
+	*x = BatchRecord{}
+	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchRecord) ProtoMessage() {}
+
+func (x *BatchRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchRecord.ProtoReflect.Descriptor instead.
+func (*BatchRecord) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *BatchRecord) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *BatchRecord) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+func (x *BatchRecord) GetAccount() string {
+	if x != nil && x.Account != nil {
+		return *x.Account
+	}
+	return ""
+}
+
+func (x *BatchRecord) GetQos() string {
+	if x != nil && x.Qos != nil {
+		return *x.Qos
+	}
+	return ""
+}
+
+func (x *BatchRecord) GetPartition() string {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return ""
+}
+
+func (x *BatchRecord) GetComment() string {
+	if x != nil && x.Comment != nil {
+		return *x.Comment
+	}
+	return ""
+}
+
+func (x *BatchRecord) GetCpus() uint64 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *BatchRecord) GetRankMilliCpus() uint32 {
+	if x != nil {
+		return x.RankMilliCpus
+	}
+	return 0
+}
+
+func (x *BatchRecord) GetRankMemoryBytes() uint64 {
+	if x != nil {
+		return x.RankMemoryBytes
+	}
+	return 0
+}
+
+func (x *BatchRecord) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+// LatestRun describes a world since its last requeue. The times of JobSummary cover all its runs.
+type LatestRun struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The status of the world, which may differ from that of its job.
+	Status Status `protobuf:"varint,1,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
+	// As WorldView.attempt.
+	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// When the run would have begun if it had never paused, in Unix milliseconds; 0 = it has not.
+	StartedUnixMs int64 `protobuf:"varint,3,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
+	// As WorldView.time_used_ns.
+	RanNs int64 `protobuf:"varint,4,opt,name=ran_ns,json=ranNs,proto3" json:"ran_ns,omitempty"`
+	// As WorldSpec.time_limit_ns.
+	TimeLimitNs int64 `protobuf:"varint,5,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
+	// The hosts that its ranks have or last had, in rank order, such as "gpu[07-08],gpu01".
+	// A list that is too long is replaced by "...".
+	Hosts string `protobuf:"bytes,6,opt,name=hosts,proto3" json:"hosts,omitempty"`
+	// The number of those hosts; 0 if a living world has too many ranks to count them.
+	HostCount     uint32 `protobuf:"varint,7,opt,name=host_count,json=hostCount,proto3" json:"host_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LatestRun) Reset() {
+	*x = LatestRun{}
+	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LatestRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LatestRun) ProtoMessage() {}
+
+func (x *LatestRun) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LatestRun.ProtoReflect.Descriptor instead.
+func (*LatestRun) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LatestRun) GetStatus() Status {
+	if x != nil {
+		return x.Status
+	}
+	return Status_STATUS_UNSPECIFIED
+}
+
+func (x *LatestRun) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *LatestRun) GetStartedUnixMs() int64 {
+	if x != nil {
+		return x.StartedUnixMs
+	}
+	return 0
+}
+
+func (x *LatestRun) GetRanNs() int64 {
+	if x != nil {
+		return x.RanNs
+	}
+	return 0
+}
+
+func (x *LatestRun) GetTimeLimitNs() int64 {
+	if x != nil {
+		return x.TimeLimitNs
+	}
+	return 0
+}
+
+func (x *LatestRun) GetHosts() string {
+	if x != nil {
+		return x.Hosts
+	}
+	return ""
+}
+
+func (x *LatestRun) GetHostCount() uint32 {
+	if x != nil {
+		return x.HostCount
+	}
+	return 0
+}
+
 // Parts counts tasks or replicas, as RoleView does.
 type JobSummary_Parts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1031,7 +1300,7 @@ type JobSummary_Parts struct {
 
 func (x *JobSummary_Parts) Reset() {
 	*x = JobSummary_Parts{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1043,7 +1312,7 @@ func (x *JobSummary_Parts) String() string {
 func (*JobSummary_Parts) ProtoMessage() {}
 
 func (x *JobSummary_Parts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1109,7 +1378,7 @@ type ListJobsResponse_Task struct {
 
 func (x *ListJobsResponse_Task) Reset() {
 	*x = ListJobsResponse_Task{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1390,7 @@ func (x *ListJobsResponse_Task) String() string {
 func (*ListJobsResponse_Task) ProtoMessage() {}
 
 func (x *ListJobsResponse_Task) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1444,7 @@ type FindJobResponse_Part struct {
 
 func (x *FindJobResponse_Part) Reset() {
 	*x = FindJobResponse_Part{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[8]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1187,7 +1456,7 @@ func (x *FindJobResponse_Part) String() string {
 func (*FindJobResponse_Part) ProtoMessage() {}
 
 func (x *FindJobResponse_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[8]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1504,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\xb6\x0e\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\xf9\x0f\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -1281,7 +1550,12 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\bobstacle\x18\xff\x03 \x01(\x0e2\x1e.muster.v1.JobSummary.ObstacleR\bobstacle\x12\x1d\n" +
 	"\tsubmitter\x18\x80\x04 \x01(\tR\tsubmitter\x12-\n" +
 	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x12;\n" +
-	"\bshortage\x18\x93\x04 \x01(\x0e2\x1e.muster.v1.JobSummary.ShortageR\bshortage\x1a\x8b\x01\n" +
+	"\bshortage\x18\x93\x04 \x01(\x0e2\x1e.muster.v1.JobSummary.ShortageR\bshortage\x120\n" +
+	"\x13possible_partitions\x18\xf6\x04 \x03(\tR\x12possiblePartitions\x12-\n" +
+	"\x05batch\x18\xe2\x04 \x01(\v2\x16.muster.v1.BatchRecordR\x05batch\x124\n" +
+	"\n" +
+	"latest_run\x18\xe3\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12*\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1359,7 +1633,37 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12)\n" +
 	"\x06status\x18\x03 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x1b\n" +
-	"\texit_code\x18\x04 \x01(\rR\bexitCodeB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\texit_code\x18\x04 \x01(\rR\bexitCode\"\xfb\x02\n" +
+	"\vBatchRecord\x12\x17\n" +
+	"\x04name\x18\x01 \x01(\tH\x00R\x04name\x88\x01\x01\x12\x17\n" +
+	"\x04user\x18\x02 \x01(\tH\x01R\x04user\x88\x01\x01\x12\x1d\n" +
+	"\aaccount\x18\x03 \x01(\tH\x02R\aaccount\x88\x01\x01\x12\x15\n" +
+	"\x03qos\x18\x04 \x01(\tH\x03R\x03qos\x88\x01\x01\x12!\n" +
+	"\tpartition\x18\x05 \x01(\tH\x04R\tpartition\x88\x01\x01\x12\x1d\n" +
+	"\acomment\x18\x06 \x01(\tH\x05R\acomment\x88\x01\x01\x12\x12\n" +
+	"\x04cpus\x18\a \x01(\x04R\x04cpus\x12&\n" +
+	"\x0frank_milli_cpus\x18\b \x01(\rR\rrankMilliCpus\x12*\n" +
+	"\x11rank_memory_bytes\x18\t \x01(\x04R\x0frankMemoryBytes\x12\x1a\n" +
+	"\bpriority\x18\n" +
+	" \x01(\x11R\bpriorityB\a\n" +
+	"\x05_nameB\a\n" +
+	"\x05_userB\n" +
+	"\n" +
+	"\b_accountB\x06\n" +
+	"\x04_qosB\f\n" +
+	"\n" +
+	"_partitionB\n" +
+	"\n" +
+	"\b_comment\"\xe8\x01\n" +
+	"\tLatestRun\x12)\n" +
+	"\x06status\x18\x01 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x18\n" +
+	"\aattempt\x18\x02 \x01(\rR\aattempt\x12&\n" +
+	"\x0fstarted_unix_ms\x18\x03 \x01(\x03R\rstartedUnixMs\x12\x15\n" +
+	"\x06ran_ns\x18\x04 \x01(\x03R\x05ranNs\x12\"\n" +
+	"\rtime_limit_ns\x18\x05 \x01(\x03R\vtimeLimitNs\x12\x14\n" +
+	"\x05hosts\x18\x06 \x01(\tR\x05hosts\x12\x1d\n" +
+	"\n" +
+	"host_count\x18\a \x01(\rR\thostCountB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_job_summary_proto_rawDescOnce sync.Once
@@ -1374,7 +1678,7 @@ func file_muster_v1_job_summary_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_job_summary_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_muster_v1_job_summary_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_muster_v1_job_summary_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_muster_v1_job_summary_proto_goTypes = []any{
 	(JobSummary_Kind)(0),          // 0: muster.v1.JobSummary.Kind
 	(JobSummary_Obstacle)(0),      // 1: muster.v1.JobSummary.Obstacle
@@ -1385,40 +1689,47 @@ var file_muster_v1_job_summary_proto_goTypes = []any{
 	(*ListJobsResponse)(nil),      // 6: muster.v1.ListJobsResponse
 	(*FindJobRequest)(nil),        // 7: muster.v1.FindJobRequest
 	(*FindJobResponse)(nil),       // 8: muster.v1.FindJobResponse
-	(*JobSummary_Parts)(nil),      // 9: muster.v1.JobSummary.Parts
-	(*ListJobsResponse_Task)(nil), // 10: muster.v1.ListJobsResponse.Task
-	(*FindJobResponse_Part)(nil),  // 11: muster.v1.FindJobResponse.Part
-	(*Label)(nil),                 // 12: muster.v1.Label
-	(Status)(0),                   // 13: muster.v1.Status
-	(*SlowRank)(nil),              // 14: muster.v1.SlowRank
-	(*TimeAccount)(nil),           // 15: muster.v1.TimeAccount
-	(Failure)(0),                  // 16: muster.v1.Failure
-	(*Trouble)(nil),               // 17: muster.v1.Trouble
+	(*BatchRecord)(nil),           // 9: muster.v1.BatchRecord
+	(*LatestRun)(nil),             // 10: muster.v1.LatestRun
+	(*JobSummary_Parts)(nil),      // 11: muster.v1.JobSummary.Parts
+	(*ListJobsResponse_Task)(nil), // 12: muster.v1.ListJobsResponse.Task
+	(*FindJobResponse_Part)(nil),  // 13: muster.v1.FindJobResponse.Part
+	(*Label)(nil),                 // 14: muster.v1.Label
+	(Status)(0),                   // 15: muster.v1.Status
+	(*SlowRank)(nil),              // 16: muster.v1.SlowRank
+	(*TimeAccount)(nil),           // 17: muster.v1.TimeAccount
+	(Failure)(0),                  // 18: muster.v1.Failure
+	(*Trouble)(nil),               // 19: muster.v1.Trouble
+	(*Detail)(nil),                // 20: muster.v1.Detail
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
-	12, // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
-	13, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
-	9,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
+	14, // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
+	15, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
+	11, // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
 	4,  // 4: muster.v1.JobSummary.pull:type_name -> muster.v1.ImagePull
-	14, // 5: muster.v1.JobSummary.slow:type_name -> muster.v1.SlowRank
-	15, // 6: muster.v1.JobSummary.account:type_name -> muster.v1.TimeAccount
-	16, // 7: muster.v1.JobSummary.failure:type_name -> muster.v1.Failure
+	16, // 5: muster.v1.JobSummary.slow:type_name -> muster.v1.SlowRank
+	17, // 6: muster.v1.JobSummary.account:type_name -> muster.v1.TimeAccount
+	18, // 7: muster.v1.JobSummary.failure:type_name -> muster.v1.Failure
 	1,  // 8: muster.v1.JobSummary.obstacle:type_name -> muster.v1.JobSummary.Obstacle
-	17, // 9: muster.v1.JobSummary.trouble:type_name -> muster.v1.Trouble
+	19, // 9: muster.v1.JobSummary.trouble:type_name -> muster.v1.Trouble
 	2,  // 10: muster.v1.JobSummary.shortage:type_name -> muster.v1.JobSummary.Shortage
-	13, // 11: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	12, // 12: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	3,  // 13: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	10, // 14: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
-	3,  // 15: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	11, // 16: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	13, // 17: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	9,  // 11: muster.v1.JobSummary.batch:type_name -> muster.v1.BatchRecord
+	10, // 12: muster.v1.JobSummary.latest_run:type_name -> muster.v1.LatestRun
+	20, // 13: muster.v1.JobSummary.detail:type_name -> muster.v1.Detail
+	15, // 14: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	14, // 15: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	3,  // 16: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	12, // 17: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
+	3,  // 18: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	13, // 19: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	15, // 20: muster.v1.LatestRun.status:type_name -> muster.v1.Status
+	15, // 21: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }
@@ -1428,15 +1739,17 @@ func file_muster_v1_job_summary_proto_init() {
 	}
 	file_muster_v1_account_proto_init()
 	file_muster_v1_collectives_proto_init()
+	file_muster_v1_reason_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_job_summary_proto_msgTypes[0].OneofWrappers = []any{}
+	file_muster_v1_job_summary_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_job_summary_proto_rawDesc), len(file_muster_v1_job_summary_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -123,7 +123,8 @@ type JoinRequest struct {
 	// As RequestMeta.issued. The nonce takes the place of the request id.
 	Issued uint64 `protobuf:"varint,11,opt,name=issued,proto3" json:"issued,omitempty"`
 	// Hosts only: the agent still has a record of its ranks, and lists them in its hello. With the
-	// same key, it keeps them. Without this, an agent's ranks have ended.
+	// same key, it keeps them. Without this, an agent's ranks have ended. If the present agent goes
+	// on reporting, the caller is a clone, and the call fails with REASON_ALREADY_EXISTS.
 	Resumes bool `protobuf:"varint,12,opt,name=resumes,proto3" json:"resumes,omitempty"`
 	// Take the rank, or the name of a host, although the lease of another holder still runs.
 	TakeOver bool `protobuf:"varint,13,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
@@ -1279,7 +1280,9 @@ type StopRankOrder struct {
 	// Time for the program to end by itself, in nanoseconds.
 	ProcTimeoutNs int64 `protobuf:"varint,4,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
 	// Reason, for display.
-	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Whether a time limit is the reason. Only batch jobs have it, from version 6 of the rules on.
+	AtTimeLimit   *bool `protobuf:"varint,650,opt,name=at_time_limit,json=atTimeLimit,proto3,oneof" json:"at_time_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1347,6 +1350,13 @@ func (x *StopRankOrder) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *StopRankOrder) GetAtTimeLimit() bool {
+	if x != nil && x.AtTimeLimit != nil {
+		return *x.AtTimeLimit
+	}
+	return false
 }
 
 // Started reports that a host has started the program of a rank.
@@ -1840,7 +1850,11 @@ type Notices struct {
 	Runs []*Notices_Notice `protobuf:"bytes,2,rep,name=runs,proto3" json:"runs,omitempty"`
 	// The spawn orders of the runs with Exec.image that may start. The others wait until all hosts of
 	// their world have the image.
-	Released      []uint64 `protobuf:"varint,410,rep,packed,name=released,proto3" json:"released,omitempty"`
+	Released []uint64 `protobuf:"varint,410,rep,packed,name=released,proto3" json:"released,omitempty"`
+	// For a host with the feature "prefetch": the elastic worlds that are to grow onto it. It pulls
+	// their images, and keeps them while they are listed. Each order has only the identity, the user,
+	// the image and the registry login of its world, and starts nothing.
+	Prefetch      []*SpawnOrder `protobuf:"bytes,620,rep,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1892,6 +1906,13 @@ func (x *Notices) GetRuns() []*Notices_Notice {
 func (x *Notices) GetReleased() []uint64 {
 	if x != nil {
 		return x.Released
+	}
+	return nil
+}
+
+func (x *Notices) GetPrefetch() []*SpawnOrder {
+	if x != nil {
+		return x.Prefetch
 	}
 	return nil
 }
@@ -2717,7 +2738,9 @@ type Confirm struct {
 	// Hosts only: ports that the host has chosen for worlds whose rank 0 it runs.
 	MasterPorts []*MasterPort `protobuf:"bytes,3,rep,name=master_ports,json=masterPorts,proto3" json:"master_ports,omitempty"`
 	// Hosts only: runs with Exec.image that now wait for Notices.released. Each session repeats them.
-	Fetched       []*Confirm_Fetched `protobuf:"bytes,410,rep,name=fetched,proto3" json:"fetched,omitempty"`
+	Fetched []*Confirm_Fetched `protobuf:"bytes,410,rep,name=fetched,proto3" json:"fetched,omitempty"`
+	// Hosts only: the results that have changed. All are repeated after each Notices.
+	Prefetched    []*Confirm_Prefetched `protobuf:"bytes,620,rep,name=prefetched,proto3" json:"prefetched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2776,6 +2799,13 @@ func (x *Confirm) GetMasterPorts() []*MasterPort {
 func (x *Confirm) GetFetched() []*Confirm_Fetched {
 	if x != nil {
 		return x.Fetched
+	}
+	return nil
+}
+
+func (x *Confirm) GetPrefetched() []*Confirm_Prefetched {
+	if x != nil {
+		return x.Prefetched
 	}
 	return nil
 }
@@ -3080,17 +3110,17 @@ type SessionRequest_Exited struct {
 }
 
 type SessionRequest_Post struct {
-	// A message to another member. Requires Welcome.relays.
+	// A message to another member.
 	Post *Post `protobuf:"bytes,7,opt,name=post,proto3,oneof"`
 }
 
 type SessionRequest_Receipt struct {
-	// The result of a post that arrived here. Requires Welcome.relays.
+	// The result of a post that arrived here.
 	Receipt *Receipt `protobuf:"bytes,8,opt,name=receipt,proto3,oneof"`
 }
 
 type SessionRequest_Interest struct {
-	// Subscribes a member to addresses of other members. Requires Welcome.relays.
+	// Subscribes a member to addresses of other members.
 	Interest *Interest `protobuf:"bytes,9,opt,name=interest,proto3,oneof"`
 }
 
@@ -3976,7 +4006,9 @@ type Notices_Notice struct {
 	// As TimeWarning.signal.
 	WarnSignal uint32 `protobuf:"varint,5,opt,name=warn_signal,json=warnSignal,proto3" json:"warn_signal,omitempty"`
 	// For rank 0 of a world with Exec.steps: why it hangs. One finding always has the same text.
-	Hang          string `protobuf:"bytes,530,opt,name=hang,proto3" json:"hang,omitempty"`
+	Hang string `protobuf:"bytes,530,opt,name=hang,proto3" json:"hang,omitempty"`
+	// For a rank of a world with Exec.steps: bit i is set if SpawnOrder.devices[i] is out of service.
+	GpusOut       uint64 `protobuf:"varint,600,opt,name=gpus_out,json=gpusOut,proto3" json:"gpus_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4053,6 +4085,13 @@ func (x *Notices_Notice) GetHang() string {
 	return ""
 }
 
+func (x *Notices_Notice) GetGpusOut() uint64 {
+	if x != nil {
+		return x.GpusOut
+	}
+	return 0
+}
+
 // Fetched is a run whose image the host has.
 type Confirm_Fetched struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4108,6 +4147,61 @@ func (x *Confirm_Fetched) GetOrder() uint64 {
 	return 0
 }
 
+// Prefetched is the result of an order in Notices.prefetch.
+type Confirm_Prefetched struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// False if the pull has failed or lacks disk space. The host keeps trying.
+	HasImage      bool `protobuf:"varint,2,opt,name=has_image,json=hasImage,proto3" json:"has_image,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Confirm_Prefetched) Reset() {
+	*x = Confirm_Prefetched{}
+	mi := &file_muster_v1_member_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Confirm_Prefetched) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Confirm_Prefetched) ProtoMessage() {}
+
+func (x *Confirm_Prefetched) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Confirm_Prefetched.ProtoReflect.Descriptor instead.
+func (*Confirm_Prefetched) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{26, 1}
+}
+
+func (x *Confirm_Prefetched) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Confirm_Prefetched) GetHasImage() bool {
+	if x != nil {
+		return x.HasImage
+	}
+	return false
+}
+
 // World has the runs of one world. Its lists have one element for each run.
 type HostUsage_World struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4137,7 +4231,7 @@ type HostUsage_World struct {
 
 func (x *HostUsage_World) Reset() {
 	*x = HostUsage_World{}
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4243,7 @@ func (x *HostUsage_World) String() string {
 func (*HostUsage_World) ProtoMessage() {}
 
 func (x *HostUsage_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4248,7 +4342,7 @@ type HostUsage_Unwatched struct {
 
 func (x *HostUsage_Unwatched) Reset() {
 	*x = HostUsage_Unwatched{}
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4260,7 +4354,7 @@ func (x *HostUsage_Unwatched) String() string {
 func (*HostUsage_Unwatched) ProtoMessage() {}
 
 func (x *HostUsage_Unwatched) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4303,7 +4397,7 @@ type HostUsage_Hang struct {
 
 func (x *HostUsage_Hang) Reset() {
 	*x = HostUsage_Hang{}
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4409,7 @@ func (x *HostUsage_Hang) String() string {
 func (*HostUsage_Hang) ProtoMessage() {}
 
 func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4364,7 +4458,7 @@ type HostUsage_Pull struct {
 
 func (x *HostUsage_Pull) Reset() {
 	*x = HostUsage_Pull{}
-	mi := &file_muster_v1_member_proto_msgTypes[41]
+	mi := &file_muster_v1_member_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4470,7 @@ func (x *HostUsage_Pull) String() string {
 func (*HostUsage_Pull) ProtoMessage() {}
 
 func (x *HostUsage_Pull) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[41]
+	mi := &file_muster_v1_member_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4566,14 +4660,16 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x11shares_error_file\x18\x92\x03 \x01(\bR\x0fsharesErrorFile\x12&\n" +
 	"\ftime_left_ns\x18\x9c\x04 \x01(\x03H\x00R\n" +
 	"timeLeftNs\x88\x01\x01B\x0f\n" +
-	"\r_time_left_ns\"\xb4\x01\n" +
+	"\r_time_left_ns\"\xf0\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +
 	"spawned_by\x18\x02 \x01(\x04R\tspawnedBy\x12\x1c\n" +
 	"\toperation\x18\x03 \x01(\x04R\toperation\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x04 \x01(\x03R\rprocTimeoutNs\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x9b\x01\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12(\n" +
+	"\rat_time_limit\x18\x8a\x05 \x01(\bH\x00R\vatTimeLimit\x88\x01\x01B\x10\n" +
+	"\x0e_at_time_limit\"\x9b\x01\n" +
 	"\aStarted\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12+\n" +
@@ -4614,11 +4710,12 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
 	"\x06orders\x18\x03 \x03(\x04R\x06orders\x12\x16\n" +
 	"\x06signal\x18\x04 \x01(\rR\x06signal\x12-\n" +
-	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\xb4\x02\n" +
+	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\x84\x03\n" +
 	"\aNotices\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12-\n" +
 	"\x04runs\x18\x02 \x03(\v2\x19.muster.v1.Notices.NoticeR\x04runs\x12\x1b\n" +
-	"\breleased\x18\x9a\x03 \x03(\x04R\breleased\x1a\xb4\x01\n" +
+	"\breleased\x18\x9a\x03 \x03(\x04R\breleased\x122\n" +
+	"\bprefetch\x18\xec\x04 \x03(\v2\x15.muster.v1.SpawnOrderR\bprefetch\x1a\xd0\x01\n" +
 	"\x06Notice\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x1c\n" +
 	"\tpreempted\x18\x02 \x01(\bR\tpreempted\x12&\n" +
@@ -4626,7 +4723,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\awarning\x18\x04 \x01(\x04R\awarning\x12\x1f\n" +
 	"\vwarn_signal\x18\x05 \x01(\rR\n" +
 	"warnSignal\x12\x13\n" +
-	"\x04hang\x18\x92\x04 \x01(\tR\x04hang\"[\n" +
+	"\x04hang\x18\x92\x04 \x01(\tR\x04hang\x12\x1a\n" +
+	"\bgpus_out\x18\xd8\x04 \x01(\x04R\agpusOut\"[\n" +
 	"\tSignalled\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
@@ -4690,15 +4788,24 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"generation\x12)\n" +
 	"\x06status\x18\x03 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x1f\n" +
 	"\vbefore_join\x18\x04 \x01(\bR\n" +
-	"beforeJoin\"\x90\x02\n" +
+	"beforeJoin\"\x9b\x03\n" +
 	"\aConfirm\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12#\n" +
 	"\rhighest_order\x18\x02 \x01(\x04R\fhighestOrder\x128\n" +
 	"\fmaster_ports\x18\x03 \x03(\v2\x15.muster.v1.MasterPortR\vmasterPorts\x125\n" +
-	"\afetched\x18\x9a\x03 \x03(\v2\x1a.muster.v1.Confirm.FetchedR\afetched\x1aG\n" +
+	"\afetched\x18\x9a\x03 \x03(\v2\x1a.muster.v1.Confirm.FetchedR\afetched\x12>\n" +
+	"\n" +
+	"prefetched\x18\xec\x04 \x03(\v2\x1d.muster.v1.Confirm.PrefetchedR\n" +
+	"prefetched\x1aG\n" +
 	"\aFetched\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
-	"\x05order\x18\x02 \x01(\x04R\x05order\"L\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\x1aI\n" +
+	"\n" +
+	"Prefetched\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x1b\n" +
+	"\thas_image\x18\x02 \x01(\bR\bhasImage\"L\n" +
 	"\n" +
 	"MasterPort\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
@@ -4812,7 +4919,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),           // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),         // 1: muster.v1.JoinRequest
@@ -4853,161 +4960,164 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Verdict_Vacated)(nil),     // 36: muster.v1.Verdict.Vacated
 	(*Notices_Notice)(nil),      // 37: muster.v1.Notices.Notice
 	(*Confirm_Fetched)(nil),     // 38: muster.v1.Confirm.Fetched
-	(*HostUsage_World)(nil),     // 39: muster.v1.HostUsage.World
-	(*HostUsage_Unwatched)(nil), // 40: muster.v1.HostUsage.Unwatched
-	(*HostUsage_Hang)(nil),      // 41: muster.v1.HostUsage.Hang
-	(*HostUsage_Pull)(nil),      // 42: muster.v1.HostUsage.Pull
-	(Role)(0),                   // 43: muster.v1.Role
-	(*HostSpec)(nil),            // 44: muster.v1.HostSpec
-	(*Label)(nil),               // 45: muster.v1.Label
-	(Mode)(0),                   // 46: muster.v1.Mode
-	(*ProcRef)(nil),             // 47: muster.v1.ProcRef
-	(*Timeouts)(nil),            // 48: muster.v1.Timeouts
-	(Health)(0),                 // 49: muster.v1.Health
-	(*FailedActor)(nil),         // 50: muster.v1.FailedActor
-	(Status)(0),                 // 51: muster.v1.Status
-	(*Exec)(nil),                // 52: muster.v1.Exec
-	(*HangPolicy)(nil),          // 53: muster.v1.HangPolicy
-	(*Resources)(nil),           // 54: muster.v1.Resources
-	(*Archive)(nil),             // 55: muster.v1.Archive
-	(*Environment)(nil),         // 56: muster.v1.Environment
-	(*Replica)(nil),             // 57: muster.v1.Replica
-	(*Ulimits)(nil),             // 58: muster.v1.Ulimits
-	(*Exit)(nil),                // 59: muster.v1.Exit
-	(*RunTimes)(nil),            // 60: muster.v1.RunTimes
-	(SignalScope)(0),            // 61: muster.v1.SignalScope
-	(*GPUReport)(nil),           // 62: muster.v1.GPUReport
-	(*ReservedWorld)(nil),       // 63: muster.v1.ReservedWorld
-	(*Survivor)(nil),            // 64: muster.v1.Survivor
-	(*Post)(nil),                // 65: muster.v1.Post
-	(*Receipt)(nil),             // 66: muster.v1.Receipt
-	(*Interest)(nil),            // 67: muster.v1.Interest
-	(*HostOutput)(nil),          // 68: muster.v1.HostOutput
-	(*ExecReport)(nil),          // 69: muster.v1.ExecReport
-	(*PMIReport)(nil),           // 70: muster.v1.PMIReport
-	(*LeaderHint)(nil),          // 71: muster.v1.LeaderHint
-	(*Refusal)(nil),             // 72: muster.v1.Refusal
-	(*AddressUpdate)(nil),       // 73: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),         // 74: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),        // 75: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),           // 76: muster.v1.ExecOrder
-	(*PMIReply)(nil),            // 77: muster.v1.PMIReply
-	(*Standby)(nil),             // 78: muster.v1.Standby
-	(*GPUUsage)(nil),            // 79: muster.v1.GPUUsage
-	(*Waits)(nil),               // 80: muster.v1.Waits
+	(*Confirm_Prefetched)(nil),  // 39: muster.v1.Confirm.Prefetched
+	(*HostUsage_World)(nil),     // 40: muster.v1.HostUsage.World
+	(*HostUsage_Unwatched)(nil), // 41: muster.v1.HostUsage.Unwatched
+	(*HostUsage_Hang)(nil),      // 42: muster.v1.HostUsage.Hang
+	(*HostUsage_Pull)(nil),      // 43: muster.v1.HostUsage.Pull
+	(Role)(0),                   // 44: muster.v1.Role
+	(*HostSpec)(nil),            // 45: muster.v1.HostSpec
+	(*Label)(nil),               // 46: muster.v1.Label
+	(Mode)(0),                   // 47: muster.v1.Mode
+	(*ProcRef)(nil),             // 48: muster.v1.ProcRef
+	(*Timeouts)(nil),            // 49: muster.v1.Timeouts
+	(Health)(0),                 // 50: muster.v1.Health
+	(*FailedActor)(nil),         // 51: muster.v1.FailedActor
+	(Status)(0),                 // 52: muster.v1.Status
+	(*Exec)(nil),                // 53: muster.v1.Exec
+	(*HangPolicy)(nil),          // 54: muster.v1.HangPolicy
+	(*Resources)(nil),           // 55: muster.v1.Resources
+	(*Archive)(nil),             // 56: muster.v1.Archive
+	(*Environment)(nil),         // 57: muster.v1.Environment
+	(*Replica)(nil),             // 58: muster.v1.Replica
+	(*Ulimits)(nil),             // 59: muster.v1.Ulimits
+	(*Exit)(nil),                // 60: muster.v1.Exit
+	(*RunTimes)(nil),            // 61: muster.v1.RunTimes
+	(SignalScope)(0),            // 62: muster.v1.SignalScope
+	(*GPUReport)(nil),           // 63: muster.v1.GPUReport
+	(*ReservedWorld)(nil),       // 64: muster.v1.ReservedWorld
+	(*Survivor)(nil),            // 65: muster.v1.Survivor
+	(*Post)(nil),                // 66: muster.v1.Post
+	(*Receipt)(nil),             // 67: muster.v1.Receipt
+	(*Interest)(nil),            // 68: muster.v1.Interest
+	(*HostOutput)(nil),          // 69: muster.v1.HostOutput
+	(*ExecReport)(nil),          // 70: muster.v1.ExecReport
+	(*PMIReport)(nil),           // 71: muster.v1.PMIReport
+	(*LeaderHint)(nil),          // 72: muster.v1.LeaderHint
+	(*Refusal)(nil),             // 73: muster.v1.Refusal
+	(*AddressUpdate)(nil),       // 74: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),         // 75: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),        // 76: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),           // 77: muster.v1.ExecOrder
+	(*PMIReply)(nil),            // 78: muster.v1.PMIReply
+	(*Standby)(nil),             // 79: muster.v1.Standby
+	(*GPUUsage)(nil),            // 80: muster.v1.GPUUsage
+	(*Waits)(nil),               // 81: muster.v1.Waits
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	43,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	44,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	45,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	46,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	47,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	48,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	47,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	43,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	47,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	49,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	50,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	47,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	44,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	45,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	46,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	47,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	48,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	49,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	48,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	44,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	48,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	50,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	51,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	48,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,   // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	51,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	52,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
 	36,  // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	47,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	48,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22,  // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,   // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10,  // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	47,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	52,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	53,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	54,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	55,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	56,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	57,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	58,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	47,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	47,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	58,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	47,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	59,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	47,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	48,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	53,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	54,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	55,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	56,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	57,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	58,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	59,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	48,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	48,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	59,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	48,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	60,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	48,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14,  // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	47,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	48,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15,  // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	60,  // 36: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
-	47,  // 37: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	61,  // 38: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	47,  // 39: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	61,  // 36: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
+	48,  // 37: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	62,  // 38: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	48,  // 39: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
 	37,  // 40: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	47,  // 41: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	47,  // 42: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	59,  // 43: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	58,  // 44: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
-	21,  // 45: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27,  // 46: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23,  // 47: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11,  // 48: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12,  // 49: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13,  // 50: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	62,  // 51: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	47,  // 52: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	47,  // 53: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25,  // 54: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19,  // 55: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	47,  // 56: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	63,  // 57: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	64,  // 58: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	51,  // 59: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	47,  // 60: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28,  // 61: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	38,  // 62: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
-	24,  // 63: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30,  // 64: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27,  // 65: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23,  // 66: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11,  // 67: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12,  // 68: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	65,  // 69: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	66,  // 70: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	67,  // 71: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13,  // 72: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18,  // 73: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	68,  // 74: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	69,  // 75: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	70,  // 76: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	62,  // 77: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
-	5,   // 78: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,   // 79: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31,  // 80: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	39,  // 81: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	42,  // 82: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
-	35,  // 83: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34,  // 84: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,   // 85: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	71,  // 86: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	72,  // 87: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	65,  // 88: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	66,  // 89: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	73,  // 90: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26,  // 91: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16,  // 92: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33,  // 93: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	74,  // 94: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	75,  // 95: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17,  // 96: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	76,  // 97: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	77,  // 98: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,   // 99: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	47,  // 100: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
-	78,  // 101: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	41,  // 102: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	79,  // 103: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	80,  // 104: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
-	40,  // 105: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
-	106, // [106:106] is the sub-list for method output_type
-	106, // [106:106] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	9,   // 41: muster.v1.Notices.prefetch:type_name -> muster.v1.SpawnOrder
+	48,  // 42: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	48,  // 43: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	60,  // 44: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	59,  // 45: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	21,  // 46: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27,  // 47: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23,  // 48: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11,  // 49: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12,  // 50: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13,  // 51: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	63,  // 52: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	48,  // 53: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	48,  // 54: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25,  // 55: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19,  // 56: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	48,  // 57: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	64,  // 58: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	65,  // 59: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	52,  // 60: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	48,  // 61: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28,  // 62: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	38,  // 63: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
+	39,  // 64: muster.v1.Confirm.prefetched:type_name -> muster.v1.Confirm.Prefetched
+	24,  // 65: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30,  // 66: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27,  // 67: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23,  // 68: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11,  // 69: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12,  // 70: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	66,  // 71: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	67,  // 72: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	68,  // 73: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13,  // 74: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18,  // 75: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	69,  // 76: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	70,  // 77: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	71,  // 78: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	63,  // 79: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	5,   // 80: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,   // 81: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31,  // 82: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	40,  // 83: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	43,  // 84: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	35,  // 85: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34,  // 86: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,   // 87: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	72,  // 88: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	73,  // 89: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	66,  // 90: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	67,  // 91: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	74,  // 92: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26,  // 93: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16,  // 94: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33,  // 95: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	75,  // 96: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	76,  // 97: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17,  // 98: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	77,  // 99: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	78,  // 100: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,   // 101: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	48,  // 102: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
+	79,  // 103: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	42,  // 104: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	80,  // 105: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	81,  // 106: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
+	41,  // 107: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
+	108, // [108:108] is the sub-list for method output_type
+	108, // [108:108] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -5031,6 +5141,7 @@ func file_muster_v1_member_proto_init() {
 		(*Order_StopRank)(nil),
 	}
 	file_muster_v1_member_proto_msgTypes[8].OneofWrappers = []any{}
+	file_muster_v1_member_proto_msgTypes[9].OneofWrappers = []any{}
 	file_muster_v1_member_proto_msgTypes[13].OneofWrappers = []any{}
 	file_muster_v1_member_proto_msgTypes[20].OneofWrappers = []any{
 		(*Answer_Confirm)(nil),
@@ -5083,7 +5194,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   42,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -176,6 +176,95 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_reason_proto_rawDescGZIP(), []int{0}
 }
 
+// Code is the fact. Treat an unknown code as none of the known ones.
+type Detail_Code int32
+
+const (
+	// Never sent.
+	Detail_CODE_UNSPECIFIED Detail_Code = 0
+	// A refusal: the caller sees no such job. Argument: the name.
+	Detail_CODE_NO_SUCH_JOB Detail_Code = 650
+	// A refusal: the job or the rank is unknown. Argument: the name of the job.
+	Detail_CODE_NO_SUCH_RANK Detail_Code = 651
+	// A refusal: the name belongs to another team. Argument: the name.
+	Detail_CODE_NAME_OF_OTHER_TEAM Detail_Code = 652
+	// A refusal: the name belongs to another owner. Argument: the name.
+	Detail_CODE_NAME_OF_OTHER_OWNER Detail_Code = 653
+	// A refusal: a job of that name exists with another spec. Argument: the name.
+	Detail_CODE_SPEC_DIFFERS Detail_Code = 654
+	// A refusal: the rank has a host but has not started, so a later try may succeed.
+	Detail_CODE_RANK_NOT_STARTED Detail_Code = 655
+	// A refusal: the request needs a token, and the caller has only the pass of a rank.
+	Detail_CODE_NEEDS_TOKEN Detail_Code = 656
+	// A condition: the job did not run, since it waited for a failure that did not happen.
+	Detail_CODE_NOT_NEEDED Detail_Code = 657
+	// A condition: the world pauses before its next attempt.
+	Detail_CODE_PAUSES Detail_Code = 658
+	// A cause: the program has made no progress.
+	Detail_CODE_STALLED Detail_Code = 659
+	// A cause: the world was requeued on request, before it reached its time limit.
+	Detail_CODE_FRESH_TIME Detail_Code = 660
+)
+
+// Enum value maps for Detail_Code.
+var (
+	Detail_Code_name = map[int32]string{
+		0:   "CODE_UNSPECIFIED",
+		650: "CODE_NO_SUCH_JOB",
+		651: "CODE_NO_SUCH_RANK",
+		652: "CODE_NAME_OF_OTHER_TEAM",
+		653: "CODE_NAME_OF_OTHER_OWNER",
+		654: "CODE_SPEC_DIFFERS",
+		655: "CODE_RANK_NOT_STARTED",
+		656: "CODE_NEEDS_TOKEN",
+		657: "CODE_NOT_NEEDED",
+		658: "CODE_PAUSES",
+		659: "CODE_STALLED",
+		660: "CODE_FRESH_TIME",
+	}
+	Detail_Code_value = map[string]int32{
+		"CODE_UNSPECIFIED":         0,
+		"CODE_NO_SUCH_JOB":         650,
+		"CODE_NO_SUCH_RANK":        651,
+		"CODE_NAME_OF_OTHER_TEAM":  652,
+		"CODE_NAME_OF_OTHER_OWNER": 653,
+		"CODE_SPEC_DIFFERS":        654,
+		"CODE_RANK_NOT_STARTED":    655,
+		"CODE_NEEDS_TOKEN":         656,
+		"CODE_NOT_NEEDED":          657,
+		"CODE_PAUSES":              658,
+		"CODE_STALLED":             659,
+		"CODE_FRESH_TIME":          660,
+	}
+)
+
+func (x Detail_Code) Enum() *Detail_Code {
+	p := new(Detail_Code)
+	*p = x
+	return p
+}
+
+func (x Detail_Code) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Detail_Code) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_reason_proto_enumTypes[1].Descriptor()
+}
+
+func (Detail_Code) Type() protoreflect.EnumType {
+	return &file_muster_v1_reason_proto_enumTypes[1]
+}
+
+func (x Detail_Code) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Detail_Code.Descriptor instead.
+func (Detail_Code) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_reason_proto_rawDescGZIP(), []int{1, 0}
+}
+
 // Refusal describes why a request was refused. It is the detail of the gRPC status.
 type Refusal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -191,7 +280,9 @@ type Refusal struct {
 	// With REASON_NOT_LEADER: the leader that the node knows of.
 	Leader *LeaderHint `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
 	// With REASON_UNKNOWN_CALLER: the credential has ended. Otherwise this node may not have it yet.
-	Final         bool `protobuf:"varint,6,opt,name=final,proto3" json:"final,omitempty"`
+	Final bool `protobuf:"varint,6,opt,name=final,proto3" json:"final,omitempty"`
+	// Distinguishes refusals with the same reason.
+	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -268,6 +359,69 @@ func (x *Refusal) GetFinal() bool {
 	return false
 }
 
+func (x *Refusal) GetDetail() *Detail {
+	if x != nil {
+		return x.Detail
+	}
+	return nil
+}
+
+// Detail tells a program what the sentence beside it tells a person. Codes are stable, while
+// sentences may change. It is absent if no code applies. Rules before version 6 do not give one.
+type Detail struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The fact.
+	Code Detail_Code `protobuf:"varint,1,opt,name=code,proto3,enum=muster.v1.Detail_Code" json:"code,omitempty"`
+	// The arguments that the code lists. Later releases may append more.
+	Args          []string `protobuf:"bytes,2,rep,name=args,proto3" json:"args,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Detail) Reset() {
+	*x = Detail{}
+	mi := &file_muster_v1_reason_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Detail) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Detail) ProtoMessage() {}
+
+func (x *Detail) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_reason_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Detail.ProtoReflect.Descriptor instead.
+func (*Detail) Descriptor() ([]byte, []int) {
+	return file_muster_v1_reason_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Detail) GetCode() Detail_Code {
+	if x != nil {
+		return x.Code
+	}
+	return Detail_CODE_UNSPECIFIED
+}
+
+func (x *Detail) GetArgs() []string {
+	if x != nil {
+		return x.Args
+	}
+	return nil
+}
+
 // LeaderHint names a leader. A client ignores a hint with a smaller (epoch, raft_term) than it has
 // seen.
 type LeaderHint struct {
@@ -286,7 +440,7 @@ type LeaderHint struct {
 
 func (x *LeaderHint) Reset() {
 	*x = LeaderHint{}
-	mi := &file_muster_v1_reason_proto_msgTypes[1]
+	mi := &file_muster_v1_reason_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -298,7 +452,7 @@ func (x *LeaderHint) String() string {
 func (*LeaderHint) ProtoMessage() {}
 
 func (x *LeaderHint) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_reason_proto_msgTypes[1]
+	mi := &file_muster_v1_reason_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -311,7 +465,7 @@ func (x *LeaderHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderHint.ProtoReflect.Descriptor instead.
 func (*LeaderHint) Descriptor() ([]byte, []int) {
-	return file_muster_v1_reason_proto_rawDescGZIP(), []int{1}
+	return file_muster_v1_reason_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *LeaderHint) GetNode() string {
@@ -346,14 +500,31 @@ var File_muster_v1_reason_proto protoreflect.FileDescriptor
 
 const file_muster_v1_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/reason.proto\x12\tmuster.v1\"\xc1\x01\n" +
+	"\x16muster/v1/reason.proto\x12\tmuster.v1\"\xed\x01\n" +
 	"\aRefusal\x12)\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x11.muster.v1.ReasonR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05field\x18\x03 \x01(\tR\x05field\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12-\n" +
 	"\x06leader\x18\x05 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12\x14\n" +
-	"\x05final\x18\x06 \x01(\bR\x05final\"m\n" +
+	"\x05final\x18\x06 \x01(\bR\x05final\x12*\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xef\x02\n" +
+	"\x06Detail\x12*\n" +
+	"\x04code\x18\x01 \x01(\x0e2\x16.muster.v1.Detail.CodeR\x04code\x12\x12\n" +
+	"\x04args\x18\x02 \x03(\tR\x04args\"\xa4\x02\n" +
+	"\x04Code\x12\x14\n" +
+	"\x10CODE_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x10CODE_NO_SUCH_JOB\x10\x8a\x05\x12\x16\n" +
+	"\x11CODE_NO_SUCH_RANK\x10\x8b\x05\x12\x1c\n" +
+	"\x17CODE_NAME_OF_OTHER_TEAM\x10\x8c\x05\x12\x1d\n" +
+	"\x18CODE_NAME_OF_OTHER_OWNER\x10\x8d\x05\x12\x16\n" +
+	"\x11CODE_SPEC_DIFFERS\x10\x8e\x05\x12\x1a\n" +
+	"\x15CODE_RANK_NOT_STARTED\x10\x8f\x05\x12\x15\n" +
+	"\x10CODE_NEEDS_TOKEN\x10\x90\x05\x12\x14\n" +
+	"\x0fCODE_NOT_NEEDED\x10\x91\x05\x12\x10\n" +
+	"\vCODE_PAUSES\x10\x92\x05\x12\x11\n" +
+	"\fCODE_STALLED\x10\x93\x05\x12\x14\n" +
+	"\x0fCODE_FRESH_TIME\x10\x94\x05\"m\n" +
 	"\n" +
 	"LeaderHint\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
@@ -401,21 +572,25 @@ func file_muster_v1_reason_proto_rawDescGZIP() []byte {
 	return file_muster_v1_reason_proto_rawDescData
 }
 
-var file_muster_v1_reason_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_reason_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_muster_v1_reason_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_muster_v1_reason_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_muster_v1_reason_proto_goTypes = []any{
 	(Reason)(0),        // 0: muster.v1.Reason
-	(*Refusal)(nil),    // 1: muster.v1.Refusal
-	(*LeaderHint)(nil), // 2: muster.v1.LeaderHint
+	(Detail_Code)(0),   // 1: muster.v1.Detail.Code
+	(*Refusal)(nil),    // 2: muster.v1.Refusal
+	(*Detail)(nil),     // 3: muster.v1.Detail
+	(*LeaderHint)(nil), // 4: muster.v1.LeaderHint
 }
 var file_muster_v1_reason_proto_depIdxs = []int32{
 	0, // 0: muster.v1.Refusal.reason:type_name -> muster.v1.Reason
-	2, // 1: muster.v1.Refusal.leader:type_name -> muster.v1.LeaderHint
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 1: muster.v1.Refusal.leader:type_name -> muster.v1.LeaderHint
+	3, // 2: muster.v1.Refusal.detail:type_name -> muster.v1.Detail
+	1, // 3: muster.v1.Detail.code:type_name -> muster.v1.Detail.Code
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_reason_proto_init() }
@@ -428,8 +603,8 @@ func file_muster_v1_reason_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_reason_proto_rawDesc), len(file_muster_v1_reason_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   2,
+			NumEnums:      2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

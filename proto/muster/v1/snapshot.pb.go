@@ -907,7 +907,9 @@ type Totals struct {
 	// As JobSummary.account. A living world has a Ledger instead.
 	Account *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	// As JobSummary.submitter.
-	Submitter     string `protobuf:"bytes,510,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	Submitter string `protobuf:"bytes,510,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	// As JobSummary.latest_run, once the world has ended.
+	LatestRun     *LatestRun `protobuf:"bytes,610,opt,name=latest_run,json=latestRun,proto3" json:"latest_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1024,6 +1026,13 @@ func (x *Totals) GetSubmitter() string {
 		return x.Submitter
 	}
 	return ""
+}
+
+func (x *Totals) GetLatestRun() *LatestRun {
+	if x != nil {
+		return x.LatestRun
+	}
+	return nil
 }
 
 // JobRecord is a living or ended job. Its worlds name it in WorldRecord.replica.
@@ -2213,9 +2222,14 @@ type WorldRecord struct {
 	// The last attempt that had a slow rank.
 	SlowAttempt uint32 `protobuf:"varint,451,opt,name=slow_attempt,json=slowAttempt,proto3" json:"slow_attempt,omitempty"`
 	// Absent before version 4, before its first start, and after its end.
-	Ledger        *Ledger `protobuf:"bytes,470,opt,name=ledger,proto3" json:"ledger,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ledger *Ledger `protobuf:"bytes,470,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	// Clock at which a stop operation that it shares with other worlds gives up its targets,
+	// nanoseconds; 0 = at the deadline of the operation.
+	StopDeadlineNs int64 `protobuf:"varint,620,opt,name=stop_deadline_ns,json=stopDeadlineNs,proto3" json:"stop_deadline_ns,omitempty"`
+	// The attempt that `log_file_note` is about. Rules before version 6 do not set it.
+	LogFileNoteAttempt *uint32 `protobuf:"varint,650,opt,name=log_file_note_attempt,json=logFileNoteAttempt,proto3,oneof" json:"log_file_note_attempt,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -2885,6 +2899,20 @@ func (x *WorldRecord) GetLedger() *Ledger {
 	return nil
 }
 
+func (x *WorldRecord) GetStopDeadlineNs() int64 {
+	if x != nil {
+		return x.StopDeadlineNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetLogFileNoteAttempt() uint32 {
+	if x != nil && x.LogFileNoteAttempt != nil {
+		return *x.LogFileNoteAttempt
+	}
+	return 0
+}
+
 // PlannedMove is the effect of planned drains on a world.
 type PlannedMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3039,7 +3067,11 @@ type Growth struct {
 	// Clock since which there is such room, nanoseconds. The world waits for a later save.
 	SinceNs int64 `protobuf:"varint,2,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`
 	// Elastic.grow_after_ns has passed.
-	Overdue       bool `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Overdue bool `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	// Those of `hosts` that have reported that they have the world's image, ascending.
+	WithImage []uint32 `protobuf:"varint,620,rep,packed,name=with_image,json=withImage,proto3" json:"with_image,omitempty"`
+	// Hosts that could not get the image, ascending; at most 2,048. They may have left `hosts`.
+	WithoutImage  []uint32 `protobuf:"varint,621,rep,packed,name=without_image,json=withoutImage,proto3" json:"without_image,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3093,6 +3125,20 @@ func (x *Growth) GetOverdue() bool {
 		return x.Overdue
 	}
 	return false
+}
+
+func (x *Growth) GetWithImage() []uint32 {
+	if x != nil {
+		return x.WithImage
+	}
+	return nil
+}
+
+func (x *Growth) GetWithoutImage() []uint32 {
+	if x != nil {
+		return x.WithoutImage
+	}
+	return nil
 }
 
 // CountedRestart is a restart that counts toward RestartPolicy.max_restarts.
@@ -4106,9 +4152,11 @@ type Ledger struct {
 	// Absent until a run of the attempt has reported a step or a save.
 	Reporter *Ledger_Reporter `protobuf:"bytes,6,opt,name=reporter,proto3" json:"reporter,omitempty"`
 	// Earlier runs have done the steps up to this one.
-	DoneStep      uint64 `protobuf:"varint,7,opt,name=done_step,json=doneStep,proto3" json:"done_step,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DoneStep uint64 `protobuf:"varint,7,opt,name=done_step,json=doneStep,proto3" json:"done_step,omitempty"`
+	// The stop after a final failure counts as restarting. Older rules count it as stuck.
+	StopEndsStuckTime bool `protobuf:"varint,630,opt,name=stop_ends_stuck_time,json=stopEndsStuckTime,proto3" json:"stop_ends_stuck_time,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Ledger) Reset() {
@@ -4188,6 +4236,13 @@ func (x *Ledger) GetDoneStep() uint64 {
 		return x.DoneStep
 	}
 	return 0
+}
+
+func (x *Ledger) GetStopEndsStuckTime() bool {
+	if x != nil {
+		return x.StopEndsStuckTime
+	}
+	return false
 }
 
 // Role is the progress of a role since the job last started or restarted.
@@ -4951,7 +5006,7 @@ var File_muster_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/account.proto\x1a\x17muster/v1/cluster.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x13muster/v1/gpu.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
+	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/account.proto\x1a\x17muster/v1/cluster.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x13muster/v1/gpu.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -4997,7 +5052,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bended_ns\x18\x02 \x01(\x03R\aendedNs\x12\x18\n" +
 	"\asummary\x18\x03 \x01(\fR\asummary\x12\x1c\n" +
 	"\tunix_user\x18\xd9\x02 \x01(\tR\bunixUser\x12\"\n" +
-	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\x95\x03\n" +
+	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\xcb\x03\n" +
 	"\x06Totals\x12*\n" +
 	"\x11submitted_unix_ms\x18\x01 \x01(\x03R\x0fsubmittedUnixMs\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12\x15\n" +
@@ -5012,7 +5067,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x04gpus\x18\n" +
 	" \x01(\rR\x04gpus\x121\n" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12\x1d\n" +
-	"\tsubmitter\x18\xfe\x03 \x01(\tR\tsubmitter\"\xb5\x10\n" +
+	"\tsubmitter\x18\xfe\x03 \x01(\tR\tsubmitter\x124\n" +
+	"\n" +
+	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\"\xb5\x10\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -5156,7 +5213,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xca\x1c\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xc8\x1d\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5267,7 +5324,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x13image_wait_ended_ns\x18\x9b\x03 \x01(\x03R\x10imageWaitEndedNs\x12(\n" +
 	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x12\"\n" +
 	"\fslow_attempt\x18\xc3\x03 \x01(\rR\vslowAttempt\x12*\n" +
-	"\x06ledger\x18\xd6\x03 \x01(\v2\x11.muster.v1.LedgerR\x06ledger\x1a\xa1\x01\n" +
+	"\x06ledger\x18\xd6\x03 \x01(\v2\x11.muster.v1.LedgerR\x06ledger\x12)\n" +
+	"\x10stop_deadline_ns\x18\xec\x04 \x01(\x03R\x0estopDeadlineNs\x127\n" +
+	"\x15log_file_note_attempt\x18\x8a\x05 \x01(\rH\x00R\x12logFileNoteAttempt\x88\x01\x01\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
@@ -5278,7 +5337,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REGROUPING_LEAVING\x10\x01\x12\x15\n" +
 	"\x11REGROUPING_QUEUED\x10\x02\x12\x14\n" +
-	"\x10REGROUPING_SPARE\x10\x03\"\xff\x01\n" +
+	"\x10REGROUPING_SPARE\x10\x03B\x18\n" +
+	"\x16_log_file_note_attempt\"\xff\x01\n" +
 	"\vPlannedMove\x12 \n" +
 	"\vdeadline_ns\x18\xe0\x02 \x01(\x03R\n" +
 	"deadlineNs\x12\x1c\n" +
@@ -5296,11 +5356,14 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x1f\n" +
 	"\vdeadline_ns\x18\x03 \x01(\x03R\n" +
-	"deadlineNs\"S\n" +
+	"deadlineNs\"\x99\x01\n" +
 	"\x06Growth\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\rR\x05hosts\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x18\n" +
-	"\aoverdue\x18\x03 \x01(\bR\aoverdue\"M\n" +
+	"\aoverdue\x18\x03 \x01(\bR\aoverdue\x12\x1e\n" +
+	"\n" +
+	"with_image\x18\xec\x04 \x03(\rR\twithImage\x12$\n" +
+	"\rwithout_image\x18\xed\x04 \x03(\rR\fwithoutImage\"M\n" +
 	"\x0eCountedRestart\x12\x13\n" +
 	"\x05at_ns\x18\x01 \x01(\x03R\x04atNs\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x12\n" +
@@ -5405,7 +5468,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aoutcome\x18\x03 \x01(\fR\aoutcome\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x05 \x01(\x03R\aclockNs\x12\x12\n" +
-	"\x04team\x18\x06 \x01(\tR\x04team\"\xc2\x04\n" +
+	"\x04team\x18\x06 \x01(\tR\x04team\"\xf4\x04\n" +
 	"\x06Ledger\x120\n" +
 	"\acharged\x18\x01 \x01(\v2\x16.muster.v1.TimeAccountR\acharged\x124\n" +
 	"\tuncharged\x18\x02 \x01(\v2\x16.muster.v1.TimeAccountR\tuncharged\x12\x1b\n" +
@@ -5413,7 +5476,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bactivity\x18\x04 \x01(\x0e2\x1a.muster.v1.Ledger.ActivityR\bactivity\x12\x17\n" +
 	"\astop_ns\x18\x05 \x01(\x03R\x06stopNs\x126\n" +
 	"\breporter\x18\x06 \x01(\v2\x1a.muster.v1.Ledger.ReporterR\breporter\x12\x1b\n" +
-	"\tdone_step\x18\a \x01(\x04R\bdoneStep\x1a\xa3\x01\n" +
+	"\tdone_step\x18\a \x01(\x04R\bdoneStep\x120\n" +
+	"\x14stop_ends_stuck_time\x18\xf6\x04 \x01(\bR\x11stopEndsStuckTime\x1a\xa3\x01\n" +
 	"\bReporter\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x1f\n" +
@@ -5491,32 +5555,33 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Usage)(nil),                 // 45: muster.v1.Usage
 	(*Environment)(nil),           // 46: muster.v1.Environment
 	(*TimeAccount)(nil),           // 47: muster.v1.TimeAccount
-	(*JobSpec)(nil),               // 48: muster.v1.JobSpec
-	(*Condition)(nil),             // 49: muster.v1.Condition
-	(*Cause)(nil),                 // 50: muster.v1.Cause
-	(*GPUFault)(nil),              // 51: muster.v1.GPUFault
-	(*Archive)(nil),               // 52: muster.v1.Archive
-	(Phase)(0),                    // 53: muster.v1.Phase
-	(*Settings)(nil),              // 54: muster.v1.Settings
-	(*Brake)(nil),                 // 55: muster.v1.Brake
-	(*Security)(nil),              // 56: muster.v1.Security
-	(*WorldSpec)(nil),             // 57: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 58: muster.v1.Timeouts
-	(*Label)(nil),                 // 59: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 60: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 61: muster.v1.Place
-	(*Replica)(nil),               // 62: muster.v1.Replica
-	(*SlowRank)(nil),              // 63: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 64: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 65: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 66: muster.v1.ProcRef
-	(Mode)(0),                     // 67: muster.v1.Mode
-	(Health)(0),                   // 68: muster.v1.Health
-	(*Assignment)(nil),            // 69: muster.v1.Assignment
-	(*FailedActor)(nil),           // 70: muster.v1.FailedActor
-	(*TimeWarning)(nil),           // 71: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 72: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 73: muster.v1.Exit
+	(*LatestRun)(nil),             // 48: muster.v1.LatestRun
+	(*JobSpec)(nil),               // 49: muster.v1.JobSpec
+	(*Condition)(nil),             // 50: muster.v1.Condition
+	(*Cause)(nil),                 // 51: muster.v1.Cause
+	(*GPUFault)(nil),              // 52: muster.v1.GPUFault
+	(*Archive)(nil),               // 53: muster.v1.Archive
+	(Phase)(0),                    // 54: muster.v1.Phase
+	(*Settings)(nil),              // 55: muster.v1.Settings
+	(*Brake)(nil),                 // 56: muster.v1.Brake
+	(*Security)(nil),              // 57: muster.v1.Security
+	(*WorldSpec)(nil),             // 58: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 59: muster.v1.Timeouts
+	(*Label)(nil),                 // 60: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 61: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 62: muster.v1.Place
+	(*Replica)(nil),               // 63: muster.v1.Replica
+	(*SlowRank)(nil),              // 64: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 65: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 66: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 67: muster.v1.ProcRef
+	(Mode)(0),                     // 68: muster.v1.Mode
+	(Health)(0),                   // 69: muster.v1.Health
+	(*Assignment)(nil),            // 70: muster.v1.Assignment
+	(*FailedActor)(nil),           // 71: muster.v1.FailedActor
+	(*TimeWarning)(nil),           // 72: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 73: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 74: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	12, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -5544,79 +5609,80 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	10, // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
 	6,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
 	47, // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
-	48, // 25: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	49, // 26: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	49, // 27: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	29, // 28: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	33, // 29: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	50, // 30: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	7,  // 31: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	31, // 32: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	32, // 33: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	9,  // 34: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	51, // 35: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	34, // 36: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
-	35, // 37: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	52, // 38: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	53, // 39: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	54, // 40: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	55, // 41: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	56, // 42: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	13, // 43: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	40, // 44: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	57, // 45: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	58, // 46: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	59, // 47: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	49, // 48: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	50, // 49: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	50, // 50: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	49, // 51: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	21, // 52: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	60, // 53: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	19, // 54: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	17, // 55: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	61, // 56: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	18, // 57: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	62, // 58: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	7,  // 59: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,  // 60: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	50, // 61: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	51, // 62: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	16, // 63: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	36, // 64: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	63, // 65: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	28, // 66: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
-	1,  // 67: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	37, // 68: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	64, // 69: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	65, // 70: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	66, // 71: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	59, // 72: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	67, // 73: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	68, // 74: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	58, // 75: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	69, // 76: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	70, // 77: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	22, // 78: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	66, // 79: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	66, // 80: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	47, // 81: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	47, // 82: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,  // 83: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	38, // 84: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	30, // 85: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	19, // 86: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	50, // 87: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	58, // 88: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	71, // 89: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	68, // 90: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	72, // 91: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	73, // 92: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	93, // [93:93] is the sub-list for method output_type
-	93, // [93:93] is the sub-list for method input_type
-	93, // [93:93] is the sub-list for extension type_name
-	93, // [93:93] is the sub-list for extension extendee
-	0,  // [0:93] is the sub-list for field type_name
+	48, // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
+	49, // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	50, // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	50, // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	29, // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	33, // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	51, // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	7,  // 32: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
+	31, // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	32, // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	9,  // 35: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
+	52, // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	34, // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	35, // 38: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	53, // 39: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	54, // 40: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	55, // 41: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	56, // 42: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	57, // 43: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	13, // 44: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	40, // 45: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	58, // 46: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	59, // 47: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	60, // 48: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	50, // 49: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	51, // 50: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	51, // 51: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	50, // 52: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	21, // 53: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	61, // 54: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	19, // 55: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	17, // 56: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	62, // 57: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	18, // 58: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	63, // 59: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	7,  // 60: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,  // 61: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	51, // 62: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	52, // 63: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	16, // 64: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	36, // 65: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	64, // 66: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	28, // 67: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	1,  // 68: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	37, // 69: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	65, // 70: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	66, // 71: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	67, // 72: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	60, // 73: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	68, // 74: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	69, // 75: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	59, // 76: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	70, // 77: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	71, // 78: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	22, // 79: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	67, // 80: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	67, // 81: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	47, // 82: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	47, // 83: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,  // 84: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	38, // 85: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	30, // 86: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	19, // 87: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	51, // 88: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	59, // 89: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	72, // 90: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	69, // 91: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	73, // 92: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	74, // 93: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	94, // [94:94] is the sub-list for method output_type
+	94, // [94:94] is the sub-list for method input_type
+	94, // [94:94] is the sub-list for extension type_name
+	94, // [94:94] is the sub-list for extension extendee
+	0,  // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -5631,6 +5697,7 @@ func file_muster_v1_snapshot_proto_init() {
 	file_muster_v1_gpu_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_job_proto_init()
+	file_muster_v1_job_summary_proto_init()
 	file_muster_v1_member_proto_init()
 	file_muster_v1_scheduler_proto_init()
 	file_muster_v1_system_proto_init()
@@ -5661,6 +5728,7 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_JobOutcomes)(nil),
 		(*Record_PastJob)(nil),
 	}
+	file_muster_v1_snapshot_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

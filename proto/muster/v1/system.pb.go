@@ -1303,9 +1303,11 @@ type WorldView struct {
 	// How it has failed.
 	Failure Failure `protobuf:"varint,510,opt,name=failure,proto3,enum=muster.v1.Failure" json:"failure,omitempty"`
 	// Present while it needs its owner. Only Explain reports KIND_CANNOT_START.
-	Trouble       *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	// As LatestRun.started_unix_ms.
+	RunStartedUnixMs int64 `protobuf:"varint,610,opt,name=run_started_unix_ms,json=runStartedUnixMs,proto3" json:"run_started_unix_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WorldView) Reset() {
@@ -1595,6 +1597,13 @@ func (x *WorldView) GetTrouble() *Trouble {
 		return x.Trouble
 	}
 	return nil
+}
+
+func (x *WorldView) GetRunStartedUnixMs() int64 {
+	if x != nil {
+		return x.RunStartedUnixMs
+	}
+	return 0
 }
 
 // PlaceView is the ranks of a world that run on one host together.
@@ -2452,7 +2461,10 @@ type SignalResponse struct {
 	Delivered uint32 `protobuf:"varint,2,opt,name=delivered,proto3" json:"delivered,omitempty"`
 	// The first 1,000 others. Their hosts did not answer within a second, or their programs had just
 	// ended.
-	Missed        []uint32 `protobuf:"varint,3,rep,packed,name=missed,proto3" json:"missed,omitempty"`
+	Missed []uint32 `protobuf:"varint,3,rep,packed,name=missed,proto3" json:"missed,omitempty"`
+	// Number of ranks that count as running and missed, but whose hosts had not started their programs
+	// yet, for example during the pull of an image.
+	Unstarted     uint32 `protobuf:"varint,620,opt,name=unstarted,proto3" json:"unstarted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2506,6 +2518,13 @@ func (x *SignalResponse) GetMissed() []uint32 {
 		return x.Missed
 	}
 	return nil
+}
+
+func (x *SignalResponse) GetUnstarted() uint32 {
+	if x != nil {
+		return x.Unstarted
+	}
+	return 0
 }
 
 // StartRequest starts a stopped system again, as a new execution without worlds.
@@ -3312,7 +3331,11 @@ type ExplainResponse struct {
 	// Stale reads only.
 	Staleness *Staleness `protobuf:"bytes,14,opt,name=staleness,proto3" json:"staleness,omitempty"`
 	// Wall clock of the node in Unix milliseconds. It also runs while there is no leader.
-	NowUnixMs     int64 `protobuf:"varint,15,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	NowUnixMs int64 `protobuf:"varint,15,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	// The one of `notes` that describes the world's turn in the queue. Only the leader has it.
+	QueueNote string `protobuf:"bytes,650,opt,name=queue_note,json=queueNote,proto3" json:"queue_note,omitempty"`
+	// With `queue_note`: the limit of its team or user that holds the world back, if any; for display.
+	TeamLimit     string `protobuf:"bytes,651,opt,name=team_limit,json=teamLimit,proto3" json:"team_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3450,6 +3473,20 @@ func (x *ExplainResponse) GetNowUnixMs() int64 {
 		return x.NowUnixMs
 	}
 	return 0
+}
+
+func (x *ExplainResponse) GetQueueNote() string {
+	if x != nil {
+		return x.QueueNote
+	}
+	return ""
+}
+
+func (x *ExplainResponse) GetTeamLimit() string {
+	if x != nil {
+		return x.TeamLimit
+	}
+	return ""
 }
 
 // DueOrder is an order that is not confirmed.
@@ -4117,7 +4154,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xc0\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xf0\n" +
 	"\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
@@ -4163,7 +4200,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x121\n" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
 	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailure\x12-\n" +
-	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\"h\n" +
+	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x12.\n" +
+	"\x13run_started_unix_ms\x18\xe2\x04 \x01(\x03R\x10runStartedUnixMs\"h\n" +
 	"\tPlaceView\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +
@@ -4240,11 +4278,12 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x19\n" +
 	"\bone_rank\x18\x03 \x01(\bR\aoneRank\x12\x16\n" +
 	"\x06signal\x18\x04 \x01(\rR\x06signal\x12-\n" +
-	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"`\n" +
+	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\x7f\n" +
 	"\x0eSignalResponse\x12\x18\n" +
 	"\arunning\x18\x01 \x01(\rR\arunning\x12\x1c\n" +
 	"\tdelivered\x18\x02 \x01(\rR\tdelivered\x12\x16\n" +
-	"\x06missed\x18\x03 \x03(\rR\x06missed\"]\n" +
+	"\x06missed\x18\x03 \x03(\rR\x06missed\x12\x1d\n" +
+	"\tunstarted\x18\xec\x04 \x01(\rR\tunstarted\"]\n" +
 	"\fStartRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\tR\vexecutionId\"J\n" +
@@ -4307,7 +4346,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\bone_rank\x18\x03 \x01(\bR\aoneRank\x12\x14\n" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x1f\n" +
 	"\vomit_events\x18\x05 \x01(\bR\n" +
-	"omitEvents\"\xa6\x04\n" +
+	"omitEvents\"\xe6\x04\n" +
 	"\x0fExplainResponse\x12*\n" +
 	"\x05world\x18\x01 \x01(\v2\x14.muster.v1.WorldViewR\x05world\x12\x18\n" +
 	"\amissing\x18\x02 \x01(\fR\amissing\x12#\n" +
@@ -4325,7 +4364,11 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06number\x18\f \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\r \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x0e \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x0f \x01(\x03R\tnowUnixMs\"}\n" +
+	"\vnow_unix_ms\x18\x0f \x01(\x03R\tnowUnixMs\x12\x1e\n" +
+	"\n" +
+	"queue_note\x18\x8a\x05 \x01(\tR\tqueueNote\x12\x1e\n" +
+	"\n" +
+	"team_limit\x18\x8b\x05 \x01(\tR\tteamLimit\"}\n" +
 	"\bDueOrder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\"\n" +
 	"\x02to\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x02to\x12\x12\n" +

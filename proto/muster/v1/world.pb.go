@@ -991,7 +991,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{26, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // Kind is what is wrong. Of several kinds, a job shows the first.
@@ -1056,7 +1056,7 @@ func (x Trouble_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trouble_Kind.Descriptor instead.
 func (Trouble_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -2030,7 +2030,12 @@ type Exit struct {
 	// neither the program's fault nor the host's. `failure` has the reason.
 	RegistryFailed bool `protobuf:"varint,410,opt,name=registry_failed,json=registryFailed,proto3" json:"registry_failed,omitempty"`
 	// A batch job has cancelled itself. Its world is then stopped, and does not run again.
-	Cancelled     bool `protobuf:"varint,500,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	Cancelled bool `protobuf:"varint,500,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	// The caller of an allocation has caused this end, and no process on the host. With `cancelled`,
+	// that caller has gone. Only a cause keeps it.
+	ByCaller bool `protobuf:"varint,600,opt,name=by_caller,json=byCaller,proto3" json:"by_caller,omitempty"`
+	// The program was killed for lack of memory. Rules before version 6 drop it, and so do events.
+	OutOfMemory   bool `protobuf:"varint,650,opt,name=out_of_memory,json=outOfMemory,proto3" json:"out_of_memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2145,6 +2150,20 @@ func (x *Exit) GetRegistryFailed() bool {
 func (x *Exit) GetCancelled() bool {
 	if x != nil {
 		return x.Cancelled
+	}
+	return false
+}
+
+func (x *Exit) GetByCaller() bool {
+	if x != nil {
+		return x.ByCaller
+	}
+	return false
+}
+
+func (x *Exit) GetOutOfMemory() bool {
+	if x != nil {
+		return x.OutOfMemory
 	}
 	return false
 }
@@ -2417,7 +2436,9 @@ type Cause struct {
 	// Number of the state at that moment; 0 if unknown. Runs with greater spawn orders came later.
 	Number uint64 `protobuf:"varint,9,opt,name=number,proto3" json:"number,omitempty"`
 	// The fault of a GPU that explains it. With FAULT_UNSPECIFIED the program has provoked that.
-	Gpu           *GPUFault `protobuf:"bytes,311,opt,name=gpu,proto3" json:"gpu,omitempty"`
+	Gpu *GPUFault `protobuf:"bytes,311,opt,name=gpu,proto3" json:"gpu,omitempty"`
+	// Distinguishes causes with the same fault.
+	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2518,6 +2539,13 @@ func (x *Cause) GetNumber() uint64 {
 func (x *Cause) GetGpu() *GPUFault {
 	if x != nil {
 		return x.Gpu
+	}
+	return nil
+}
+
+func (x *Cause) GetDetail() *Detail {
+	if x != nil {
+		return x.Detail
 	}
 	return nil
 }
@@ -2706,7 +2734,10 @@ type WorldSpec struct {
 	ErrorFile string `protobuf:"bytes,403,opt,name=error_file,json=errorFile,proto3" json:"error_file,omitempty"`
 	// The world accepts RestartRequest.requeue. It also gets a fresh time limit after a preemption or
 	// the fault of a host. It needs a policy that restarts all ranks.
-	Requeue       bool `protobuf:"varint,404,opt,name=requeue,proto3" json:"requeue,omitempty"`
+	Requeue bool `protobuf:"varint,404,opt,name=requeue,proto3" json:"requeue,omitempty"`
+	// Present: the world is of no use without its caller, and is stopped when this lease ends. In a
+	// job, that stops the whole job. SDKs leave it out under older rules.
+	Lease         *CallerLease `protobuf:"bytes,600,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2979,6 +3010,78 @@ func (x *WorldSpec) GetRequeue() bool {
 	return false
 }
 
+func (x *WorldSpec) GetLease() *CallerLease {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+// CallerLease binds a world to a process of its owner: see JobService.Attend.
+type CallerLease struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As AttendRequest.lease.
+	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Not 0: the caller gives up if the world has no hosts so long after its submission, in
+	// nanoseconds. No other world is stopped for room that may come later.
+	PatienceNs int64 `protobuf:"varint,2,opt,name=patience_ns,json=patienceNs,proto3" json:"patience_ns,omitempty"`
+	// The world no longer needs the lease once its rank 0 has started.
+	UntilStarted  bool `protobuf:"varint,3,opt,name=until_started,json=untilStarted,proto3" json:"until_started,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallerLease) Reset() {
+	*x = CallerLease{}
+	mi := &file_muster_v1_world_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerLease) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerLease) ProtoMessage() {}
+
+func (x *CallerLease) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerLease.ProtoReflect.Descriptor instead.
+func (*CallerLease) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *CallerLease) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *CallerLease) GetPatienceNs() int64 {
+	if x != nil {
+		return x.PatienceNs
+	}
+	return 0
+}
+
+func (x *CallerLease) GetUntilStarted() bool {
+	if x != nil {
+		return x.UntilStarted
+	}
+	return false
+}
+
 // Ulimits has a umask and limits of a process. An absent field means the agent's value, and the
 // greatest number means unlimited. A host caps each soft limit at its hard one, and only lowers
 // that of core files below its own.
@@ -3000,7 +3103,7 @@ type Ulimits struct {
 
 func (x *Ulimits) Reset() {
 	*x = Ulimits{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3115,7 @@ func (x *Ulimits) String() string {
 func (*Ulimits) ProtoMessage() {}
 
 func (x *Ulimits) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3128,7 @@ func (x *Ulimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimits.ProtoReflect.Descriptor instead.
 func (*Ulimits) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Ulimits) GetUmask() uint32 {
@@ -3079,7 +3182,7 @@ type Elastic struct {
 
 func (x *Elastic) Reset() {
 	*x = Elastic{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3091,7 +3194,7 @@ func (x *Elastic) String() string {
 func (*Elastic) ProtoMessage() {}
 
 func (x *Elastic) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3104,7 +3207,7 @@ func (x *Elastic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elastic.ProtoReflect.Descriptor instead.
 func (*Elastic) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Elastic) GetMinProcs() uint32 {
@@ -3139,7 +3242,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3151,7 +3254,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3164,7 +3267,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -3189,7 +3292,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3304,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3317,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -3262,7 +3365,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3377,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3390,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -3345,7 +3448,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3357,7 +3460,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3370,7 +3473,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -3414,7 +3517,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3426,7 +3529,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3439,7 +3542,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -3469,14 +3572,16 @@ type Condition struct {
 	// Reason in a sentence, with the first cause; at most 1 KiB.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Whether the world has been Live in its present attempt.
-	WasLive       bool `protobuf:"varint,5,opt,name=was_live,json=wasLive,proto3" json:"was_live,omitempty"`
+	WasLive bool `protobuf:"varint,5,opt,name=was_live,json=wasLive,proto3" json:"was_live,omitempty"`
+	// The reason, for programs.
+	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3488,7 +3593,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3501,7 +3606,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -3537,6 +3642,13 @@ func (x *Condition) GetWasLive() bool {
 		return x.WasLive
 	}
 	return false
+}
+
+func (x *Condition) GetDetail() *Detail {
+	if x != nil {
+		return x.Detail
+	}
+	return nil
 }
 
 // Event is something that happened in the cluster.
@@ -3586,14 +3698,16 @@ type Event struct {
 	// With KIND_WORLD_DROPPED, for a world that had ended. It needs rules of version 2.
 	Drop *WorldDrop `protobuf:"bytes,215,opt,name=drop,proto3" json:"drop,omitempty"`
 	// The job that the event, or its world, belongs to.
-	Job           string `protobuf:"bytes,290,opt,name=job,proto3" json:"job,omitempty"`
+	Job string `protobuf:"bytes,290,opt,name=job,proto3" json:"job,omitempty"`
+	// With KIND_WORLD_STATUS: Condition.detail.
+	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3605,7 +3719,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3618,7 +3732,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -3775,6 +3889,13 @@ func (x *Event) GetJob() string {
 	return ""
 }
 
+func (x *Event) GetDetail() *Detail {
+	if x != nil {
+		return x.Detail
+	}
+	return nil
+}
+
 // WorldDrop describes an ended world whose record the cluster has dropped.
 type WorldDrop struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3790,7 +3911,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3802,7 +3923,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3815,7 +3936,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -3860,7 +3981,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +3993,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +4006,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Replica) GetJob() string {
@@ -3947,7 +4068,7 @@ type Trouble struct {
 
 func (x *Trouble) Reset() {
 	*x = Trouble{}
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3959,7 +4080,7 @@ func (x *Trouble) String() string {
 func (*Trouble) ProtoMessage() {}
 
 func (x *Trouble) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,7 +4093,7 @@ func (x *Trouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
 func (*Trouble) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Trouble) GetKind() Trouble_Kind {
@@ -4007,7 +4128,7 @@ var File_muster_v1_world_proto protoreflect.FileDescriptor
 
 const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
-	"\x15muster/v1/world.proto\x12\tmuster.v1\x1a\x13muster/v1/gpu.proto\"/\n" +
+	"\x15muster/v1/world.proto\x12\tmuster.v1\x1a\x13muster/v1/gpu.proto\x1a\x16muster/v1/reason.proto\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"z\n" +
@@ -4105,7 +4226,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tImageWait\x12\x1a\n" +
 	"\x16IMAGE_WAIT_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13IMAGE_WAIT_FETCHING\x10\x01\x12\x16\n" +
-	"\x12IMAGE_WAIT_FETCHED\x10\x02\"\xd8\x02\n" +
+	"\x12IMAGE_WAIT_FETCHED\x10\x02\"\x9b\x03\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -4119,7 +4240,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\x12\x19\n" +
 	"\aordered\x18\xac\x02 \x01(\bR\aordered\x12(\n" +
 	"\x0fregistry_failed\x18\x9a\x03 \x01(\bR\x0eregistryFailed\x12\x1d\n" +
-	"\tcancelled\x18\xf4\x03 \x01(\bR\tcancelled\"\xca\x01\n" +
+	"\tcancelled\x18\xf4\x03 \x01(\bR\tcancelled\x12\x1c\n" +
+	"\tby_caller\x18\xd8\x04 \x01(\bR\bbyCaller\x12#\n" +
+	"\rout_of_memory\x18\x8a\x05 \x01(\bR\voutOfMemory\"\xca\x01\n" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
@@ -4143,7 +4266,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_WARMING\x10\x01\x12\x10\n" +
-	"\fSTATE_PARKED\x10\x02\"\xe5\x03\n" +
+	"\fSTATE_PARKED\x10\x02\"\x91\x04\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -4155,7 +4278,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\x12\x16\n" +
 	"\x06caller\x18\b \x01(\tR\x06caller\x12\x16\n" +
 	"\x06number\x18\t \x01(\x04R\x06number\x12&\n" +
-	"\x03gpu\x18\xb7\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03gpu\"\xbb\x01\n" +
+	"\x03gpu\x18\xb7\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03gpu\x12*\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xbb\x01\n" +
 	"\x05Fault\x12\x15\n" +
 	"\x11FAULT_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -4176,7 +4300,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\x9a\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xc9\n" +
 	"\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
@@ -4217,8 +4341,14 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"avoidHosts\x12\x1e\n" +
 	"\n" +
 	"error_file\x18\x93\x03 \x01(\tR\terrorFile\x12\x19\n" +
-	"\arequeue\x18\x94\x03 \x01(\bR\arequeueB\x13\n" +
-	"\x11_replace_after_ns\"\x83\x02\n" +
+	"\arequeue\x18\x94\x03 \x01(\bR\arequeue\x12-\n" +
+	"\x05lease\x18\xd8\x04 \x01(\v2\x16.muster.v1.CallerLeaseR\x05leaseB\x13\n" +
+	"\x11_replace_after_ns\"c\n" +
+	"\vCallerLease\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
+	"\vpatience_ns\x18\x02 \x01(\x03R\n" +
+	"patienceNs\x12#\n" +
+	"\runtil_started\x18\x03 \x01(\bR\funtilStarted\"\x83\x02\n" +
 	"\aUlimits\x12\x19\n" +
 	"\x05umask\x18\x01 \x01(\rH\x00R\x05umask\x88\x01\x01\x12$\n" +
 	"\vstack_bytes\x18\x02 \x01(\x04H\x01R\n" +
@@ -4258,13 +4388,14 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05_gpus\"B\n" +
 	"\vTimeWarning\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\rR\x06signal\x12\x1b\n" +
-	"\tbefore_ns\x18\x02 \x01(\x03R\bbeforeNs\"\xa8\x01\n" +
+	"\tbefore_ns\x18\x02 \x01(\x03R\bbeforeNs\"\xd4\x01\n" +
 	"\tCondition\x12)\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xc8\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\x12*\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xf4\n" +
 	"\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
@@ -4292,7 +4423,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
-	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xa2\x05\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\x12*\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xa2\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -4418,7 +4550,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
 	(Mode)(0),                 // 1: muster.v1.Mode
@@ -4453,19 +4585,21 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Cause)(nil),             // 30: muster.v1.Cause
 	(*Timeouts)(nil),          // 31: muster.v1.Timeouts
 	(*WorldSpec)(nil),         // 32: muster.v1.WorldSpec
-	(*Ulimits)(nil),           // 33: muster.v1.Ulimits
-	(*Elastic)(nil),           // 34: muster.v1.Elastic
-	(*Upload)(nil),            // 35: muster.v1.Upload
-	(*Archive)(nil),           // 36: muster.v1.Archive
-	(*Environment)(nil),       // 37: muster.v1.Environment
-	(*Resources)(nil),         // 38: muster.v1.Resources
-	(*TimeWarning)(nil),       // 39: muster.v1.TimeWarning
-	(*Condition)(nil),         // 40: muster.v1.Condition
-	(*Event)(nil),             // 41: muster.v1.Event
-	(*WorldDrop)(nil),         // 42: muster.v1.WorldDrop
-	(*Replica)(nil),           // 43: muster.v1.Replica
-	(*Trouble)(nil),           // 44: muster.v1.Trouble
-	(*GPUFault)(nil),          // 45: muster.v1.GPUFault
+	(*CallerLease)(nil),       // 33: muster.v1.CallerLease
+	(*Ulimits)(nil),           // 34: muster.v1.Ulimits
+	(*Elastic)(nil),           // 35: muster.v1.Elastic
+	(*Upload)(nil),            // 36: muster.v1.Upload
+	(*Archive)(nil),           // 37: muster.v1.Archive
+	(*Environment)(nil),       // 38: muster.v1.Environment
+	(*Resources)(nil),         // 39: muster.v1.Resources
+	(*TimeWarning)(nil),       // 40: muster.v1.TimeWarning
+	(*Condition)(nil),         // 41: muster.v1.Condition
+	(*Event)(nil),             // 42: muster.v1.Event
+	(*WorldDrop)(nil),         // 43: muster.v1.WorldDrop
+	(*Replica)(nil),           // 44: muster.v1.Replica
+	(*Trouble)(nil),           // 45: muster.v1.Trouble
+	(*GPUFault)(nil),          // 46: muster.v1.GPUFault
+	(*Detail)(nil),            // 47: muster.v1.Detail
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -4485,33 +4619,37 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
 	26, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
 	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	45, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	17, // 18: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	18, // 19: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 20: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	31, // 21: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	15, // 22: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	22, // 23: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	23, // 24: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	38, // 25: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	39, // 26: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	34, // 27: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	35, // 28: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	37, // 29: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	33, // 30: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	3,  // 31: muster.v1.Condition.status:type_name -> muster.v1.Status
-	13, // 32: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 33: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 34: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 35: muster.v1.Event.health:type_name -> muster.v1.Health
-	26, // 36: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	42, // 37: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	14, // 38: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	46, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	47, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
+	17, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	18, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 21: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	31, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	15, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	22, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	23, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	39, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	40, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	35, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	36, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	38, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	34, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	33, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
+	3,  // 33: muster.v1.Condition.status:type_name -> muster.v1.Status
+	47, // 34: muster.v1.Condition.detail:type_name -> muster.v1.Detail
+	13, // 35: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 36: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 37: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 38: muster.v1.Event.health:type_name -> muster.v1.Health
+	26, // 39: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	43, // 40: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	47, // 41: muster.v1.Event.detail:type_name -> muster.v1.Detail
+	14, // 42: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -4520,19 +4658,20 @@ func file_muster_v1_world_proto_init() {
 		return
 	}
 	file_muster_v1_gpu_proto_init()
+	file_muster_v1_reason_proto_init()
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[6].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[17].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[18].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[23].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[19].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

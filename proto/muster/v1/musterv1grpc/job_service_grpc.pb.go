@@ -27,6 +27,7 @@ const (
 	JobService_RoleAddress_FullMethodName = "/muster.v1.JobService/RoleAddress"
 	JobService_ListJobs_FullMethodName    = "/muster.v1.JobService/ListJobs"
 	JobService_FindJob_FullMethodName     = "/muster.v1.JobService/FindJob"
+	JobService_Attend_FullMethodName      = "/muster.v1.JobService/Attend"
 )
 
 // JobServiceClient is the client API for JobService service.
@@ -50,6 +51,10 @@ type JobServiceClient interface {
 	ListJobs(ctx context.Context, in *v1.ListJobsRequest, opts ...grpc.CallOption) (*v1.ListJobsResponse, error)
 	// FindJob returns the job that a name means.
 	FindJob(ctx context.Context, in *v1.FindJobRequest, opts ...grpc.CallOption) (*v1.FindJobResponse, error)
+	// Attend holds the lease that WorldSpec.lease and ExecStart.lease name. Only the leader serves
+	// it. The lease ends a minute after the last such call, or within seconds if that has hung up.
+	// Each new leader grants a new minute.
+	Attend(ctx context.Context, in *v1.AttendRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.AttendResponse], error)
 }
 
 type jobServiceClient struct {
@@ -130,6 +135,25 @@ func (c *jobServiceClient) FindJob(ctx context.Context, in *v1.FindJobRequest, o
 	return out, nil
 }
 
+func (c *jobServiceClient) Attend(ctx context.Context, in *v1.AttendRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.AttendResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &JobService_ServiceDesc.Streams[0], JobService_Attend_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[v1.AttendRequest, v1.AttendResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type JobService_AttendClient = grpc.ServerStreamingClient[v1.AttendResponse]
+
 // JobServiceServer is the server API for JobService service.
 // All implementations must embed UnimplementedJobServiceServer
 // for forward compatibility.
@@ -151,6 +175,10 @@ type JobServiceServer interface {
 	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
 	// FindJob returns the job that a name means.
 	FindJob(context.Context, *v1.FindJobRequest) (*v1.FindJobResponse, error)
+	// Attend holds the lease that WorldSpec.lease and ExecStart.lease name. Only the leader serves
+	// it. The lease ends a minute after the last such call, or within seconds if that has hung up.
+	// Each new leader grants a new minute.
+	Attend(*v1.AttendRequest, grpc.ServerStreamingServer[v1.AttendResponse]) error
 	mustEmbedUnimplementedJobServiceServer()
 }
 
@@ -181,6 +209,9 @@ func (UnimplementedJobServiceServer) ListJobs(context.Context, *v1.ListJobsReque
 }
 func (UnimplementedJobServiceServer) FindJob(context.Context, *v1.FindJobRequest) (*v1.FindJobResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FindJob not implemented")
+}
+func (UnimplementedJobServiceServer) Attend(*v1.AttendRequest, grpc.ServerStreamingServer[v1.AttendResponse]) error {
+	return status.Error(codes.Unimplemented, "method Attend not implemented")
 }
 func (UnimplementedJobServiceServer) mustEmbedUnimplementedJobServiceServer() {}
 func (UnimplementedJobServiceServer) testEmbeddedByValue()                    {}
@@ -329,6 +360,17 @@ func _JobService_FindJob_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _JobService_Attend_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(v1.AttendRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(JobServiceServer).Attend(m, &grpc.GenericServerStream[v1.AttendRequest, v1.AttendResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type JobService_AttendServer = grpc.ServerStreamingServer[v1.AttendResponse]
+
 // JobService_ServiceDesc is the grpc.ServiceDesc for JobService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -365,6 +407,12 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _JobService_FindJob_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Attend",
+			Handler:       _JobService_Attend_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "muster/v1/job_service.proto",
 }
