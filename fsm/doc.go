@@ -243,6 +243,7 @@
 //	view_private.go             how answers conceal private worlds
 //	view_pool.go                what the leader's scheduler and queue read
 //	view_orders.go              the orders and notices that the leader delivers
+//	view_leases.go              the jobs that need their callers
 //	view_exec.go                what the leader reads to relay exec and PMI
 //
 // # Concurrency

@@ -180,6 +180,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitSubmitJob(r, q)
 	case *musterv1.ChangeJobRequest:
 		return s.permitChangeJob(r, q)
+	case *musterv1.AttendRequest: // a lease concerns only the jobs and commands of its owner
+		return r.permitIf(r.MayCreateWorlds(), "hold a lease", roleUser)
 	case *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest,
 		*musterv1.ListJobsRequest, *musterv1.FindJobRequest: // they omit what the caller may not see
 		return r.permitIf(hasAnyRole, "read jobs", roleReader)

@@ -215,6 +215,9 @@ func (s *State) countsAgainstHost(w *world, cause *musterv1.Cause) bool {
 	if cause.Fault == musterv1.Cause_FAULT_EARLIER || cause.Exit.GetOrdered() || cause.Exit.GetRegistryFailed() {
 		return false
 	}
+	if cause.Exit.GetByCaller() { // the command of salloc runs on another machine
+		return false
+	}
 	hasBadImage := hasImage(w.rec.Spec) && wasNotStarted(cause.Exit) && !cause.Exit.Unwell
 	return !s.missesPeers(w, cause.Exit) && !isMissingPath(cause) && !hasBadImage
 }

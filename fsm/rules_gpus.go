@@ -488,7 +488,10 @@ func (s *State) updateGPUs(h *host, change func(rec *musterv1.HostRecord)) {
 	s.emitGPUChanges(h, before)
 	for _, p := range h.places {
 		w := s.worlds[p.World]
-		s.worldChanged(w) // The end of w would free different room than before.
+		s.worldChanged(w)                                          // The end of w would free different room than before.
+		if w.rec.Spec.GetExec().GetSteps() && len(p.Devices) > 0 { // Its steps avoid GPUs that are out.
+			s.entry.effects.Notices = append(s.entry.effects.Notices, s.hostRecord(h).ref())
+		}
 		if RoomOut(h.rec, p.Devices).GPUs > 0 {
 			s.vacateIfNotOrdered(w, p)
 			s.reviewWaitsOn(h)

@@ -211,7 +211,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	if !hasFinalHealth(rec) {
 		switch {
 		case cancelsWorld:
-			rec.setHealth(musterv1.Health_HEALTH_STOPPED, selfCancelReason)
+			rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.whySelfCancelled(w, reported))
 			text = stoppedText(text)
 		case s.isStopTarget(w, rec):
 			// This exit may show that the trouble of w has another cause than the stored one.
@@ -229,7 +229,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	}
 	s.putEnded(w, slot, rec, text, causeExit)
 	if cancelsWorld {
-		s.cancelForScript(w)
+		s.cancelForScript(w, s.whySelfCancelled(w, reported))
 	}
 
 	// The stop of w may have given this run up already. Its target then gets the real outcome.
@@ -261,6 +261,7 @@ func (s *State) exitsToStore(
 		exit.RegistryFailed = true
 		causeExit.RegistryFailed = true
 	}
+	causeExit.ByCaller = s.isCausedByCaller(w, reported)
 	if s.isUndoneStop(w, rec, reported) {
 		// A program may exit with 0 when it is asked to end. The failure keeps it from completing.
 		exit.Failure = cmp.Or(exit.Failure, "a restore has undone the stop that it had received")

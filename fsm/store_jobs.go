@@ -289,9 +289,14 @@ func (s *State) addJob(rec *musterv1.JobRecord) *job {
 	}
 	s.jobs.byName.Set(rec.Spec.Job, j)
 	s.jobs.byGeneration[rec.Generation] = j
+	if slices.ContainsFunc(rec.Spec.Roles, isLeasedRole) {
+		s.leased.Insert(rec.Generation)
+	}
 	s.putJob(j, rec)
 	return j
 }
+
+func isLeasedRole(role *musterv1.RoleSpec) bool { return role.GetWorld().GetLease() != nil }
 
 // updateJob stores a changed copy of a job's record. j.rec is still the old record during change.
 func (s *State) updateJob(j *job, change func(rec *musterv1.JobRecord)) {
@@ -417,6 +422,7 @@ func (s *State) dropJob(j *job, why string) {
 	s.jobs.removeEnded(j)
 	s.jobs.byName.Delete(j.name())
 	delete(s.jobs.byGeneration, j.rec.Generation)
+	s.leased.Delete(j.rec.Generation)
 	for _, r := range j.roles {
 		delete(s.jobs.byStem, stemOf(j.rec.Spec, r.spec()))
 		s.releaseArchive(r.template())

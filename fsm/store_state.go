@@ -33,6 +33,7 @@ type State struct {
 	byGeneration map[uint64]*world
 	names        btree.Set[string] // the names of the worlds, in order
 	generations  btree.Set[uint64] // their generations, in order
+	leased       btree.Set[uint64] // derived: the generations of worlds and jobs with a WorldSpec.lease
 	hosted       int               // derived: the sum of hostedRanks over the worlds
 	pool         pool
 

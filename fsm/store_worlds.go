@@ -91,6 +91,14 @@ func (s *State) addWorld(name string, generation uint64, w *world) {
 	s.byGeneration[generation] = w
 	s.names.Insert(name)
 	s.generations.Insert(generation)
+	s.indexLease(w.rec)
+}
+
+// indexLease notes a world with a lease, unless its job stands for it. rec may be nil.
+func (s *State) indexLease(rec *musterv1.WorldRecord) {
+	if rec.GetSpec().GetLease() != nil && rec.Replica == nil && s.byGeneration[rec.Generation] != nil {
+		s.leased.Insert(rec.Generation)
+	}
 }
 
 // updateWorld stores a changed copy of w's record.
@@ -103,6 +111,7 @@ func (s *State) updateWorld(w *world, change func(rec *musterv1.WorldRecord)) {
 // putWorld stores the record of w. The scheduler learns of the change if w has or wants hosts.
 func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
 	w.rec = rec
+	s.indexLease(rec)
 	if w.places.Len() > 0 || len(w.vacant) > 0 {
 		s.worldChanged(w)
 	}
@@ -124,6 +133,7 @@ func (s *State) dropWorld(w *world) {
 	delete(s.byGeneration, w.rec.Generation)
 	s.names.Delete(w.rec.World)
 	s.generations.Delete(w.rec.Generation)
+	s.leased.Delete(w.rec.Generation)
 }
 
 // dropUncreatedWorld drops a world that was never created, and its events. No record remains.

@@ -312,15 +312,6 @@ func HasSurvivorOf(host *musterv1.HostRecord, world string) bool {
 // version 1. Such a cluster ignores it.
 const OrderLabel = "muster-order"
 
-// AttendedLabel marks a world that is of no use without its caller, such as that of `muster shell`.
-// The leader stops such a world if it waits for hosts, and its owner has ceased to query the queue.
-const AttendedLabel = "muster-attended"
-
-// IsAttended reports whether a world has AttendedLabel.
-func IsAttended(w *musterv1.WorldRecord) bool {
-	return slices.ContainsFunc(w.Labels, func(l *musterv1.Label) bool { return l.Key == AttendedLabel })
-}
-
 // Facts for callers that ask why a world waits.
 
 // Sees reports whether a reader may know of a world.

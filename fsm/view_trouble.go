@@ -188,7 +188,7 @@ func (s *State) crashLoopOfJob(j *job) *musterv1.Trouble {
 }
 
 // NoticesWithHangs is Notices, and also tells the first node of a batch job why that job hangs. No
-// entry announces such a notice in its effects.
+// entry announces such a notice in its effects. All nodes also learn which of their GPUs are out.
 func (s *State) NoticesWithHangs(p *musterv1.ProcRef) *musterv1.Notices {
 	notices := s.Notices(p)
 	h := s.hostAt(p.GetRank())
@@ -205,6 +205,30 @@ func (s *State) NoticesWithHangs(p *musterv1.ProcRef) *musterv1.Notices {
 		if hang != "" && head.isRunning() {
 			notices = cmp.Or(notices, &musterv1.Notices{Host: p})
 			noticeOfRun(notices, head.order).Hang = hang
+		}
+	}
+	return s.addGPUsOut(notices, h)
+}
+
+// addGPUsOut tells the nodes of batch jobs on a host which of their GPUs new steps should avoid.
+// notices may be nil. An empty result withdraws the earlier notices.
+func (s *State) addGPUsOut(notices *musterv1.Notices, h *host) *musterv1.Notices {
+	for _, place := range h.places {
+		w := s.worlds[place.World]
+		if !w.rec.Spec.GetExec().GetSteps() || len(place.Devices) == 0 {
+			continue
+		}
+		notices = cmp.Or(notices, &musterv1.Notices{Host: s.hostRecord(h).ref()})
+		var out uint64
+		for i, device := range place.Devices {
+			if h.isDeviceOut(device) {
+				out |= 1 << i
+			}
+		}
+		rank, _ := RanksOf(w.rec, place.Place)
+		_, node := s.lookup(id.Worker(place.World, rank))
+		if out != 0 && node.mayRun() {
+			noticeOfRun(notices, node.order).GpusOut = out
 		}
 	}
 	return notices

@@ -2,7 +2,6 @@ package system
 
 import (
 	"context"
-	"crypto/rand"
 	"sync"
 	"time"
 
@@ -12,6 +11,8 @@ import (
 	"muster/system/scheduler"
 )
 
+// Callers of older releases hold no lease (leases.go), so their queries stand in for one.
+//
 // A waiting world with fsm.AttendedLabel is stopped after more than maxAbsences checks without a
 // query of its owner, which is a minute. A new leader counts from zero.
 const attendanceInterval, maxAbsences = 5 * time.Second, 12
@@ -35,7 +36,7 @@ func (a *attendance) check(queue []scheduler.Waiting) (abandoned []*musterv1.Wor
 	defer a.mu.Unlock()
 	absences := map[uint64]int{}
 	for _, waiting := range queue {
-		if w := waiting.Record(); fsm.IsAttended(w) {
+		if w := waiting.Record(); fsm.IsAttended(w) && w.Spec.GetLease() == nil {
 			if absences[w.Generation] = a.absences[w.Generation] + 1; absences[w.Generation] > maxAbsences {
 				abandoned = append(abandoned, w)
 			}
@@ -47,16 +48,11 @@ func (a *attendance) check(queue []scheduler.Waiting) (abandoned []*musterv1.Wor
 
 // stopAbandoned runs until ctx ends. The next check finds a world again whose stop has failed.
 func (l *leadership) stopAbandoned(ctx context.Context) {
-	// A stop needs a caller with rights. Only those who may stop a world can give it the label.
-	leader := &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT, Name: "the leader"}
 	for clock.Sleep(ctx, attendanceInterval) {
 		abandoned := l.attended.check(l.planner.latest().Queue)
 		for _, w := range abandoned[:min(len(abandoned), maxObserved)] {
-			meta := &musterv1.RequestMeta{Id: make([]byte, 16)}
-			rand.Read(meta.Id)
-			_, _ = l.term.Propose(ctx, &musterv1.Command{Caller: leader, Body: &musterv1.Command_Stop{Stop: &musterv1.StopRequest{
-				Meta: meta, Worlds: []string{w.World}, Generation: w.Generation, Reason: "its caller has gone",
-			}}})
+			world := fsm.LeasedJob{Name: w.World, Generation: w.Generation, IsWorld: true}
+			_, _ = l.term.Propose(ctx, stopByLeader(world, "its caller has gone"))
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"muster/system/clock"
 	"muster/system/deliver"
 	"muster/system/health"
+	"muster/system/internal/leases"
 	"muster/system/pmi"
 	"muster/system/route"
 	"muster/system/share"
@@ -68,6 +69,7 @@ type leadership struct {
 	notifier  *webhook.Notifier
 	absent    *absentees
 	attended  attendance
+	leases    *leases.Table
 	returns   returns
 	signals   signals
 	stalls    stalls
@@ -97,6 +99,7 @@ func newLeadership(t Term, s *System) *leadership {
 	}
 	l.lastWork = l.lastSeal
 	l.pacer = newPacer()
+	l.leases = leases.NewTable()
 	l.stalls = stalls{ask: s.participants, news: make(chan struct{}, 1)}
 	l.collector = newCollector(s.state, t.Poke)
 	l.routes = route.NewTable(l.locate, s.sessions.SendAddress)
@@ -168,6 +171,7 @@ func (l *leadership) run() {
 		g.Go(func() error { l.announceHangs(ctx); return nil })
 		g.Go(func() error { l.followSlowRanks(ctx); return nil })
 		g.Go(func() error { l.stopAbandoned(ctx); return nil })
+		g.Go(func() error { l.followLeases(ctx); return nil })
 	}
 	_ = g.Wait()
 }

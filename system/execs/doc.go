@@ -15,6 +15,9 @@
 // host's call has a connection apart from its session, so no report or order waits behind data.
 // The leader and the host both limit the window of such a stream, and the smaller one applies.
 //
+// Each end waits a minute for the other. If the caller holds a lease, the command lasts as long as
+// that instead (system/internal/leases).
+//
 // A host starts such a command only at the first segment of its caller, who by then has its key. A
 // caller without a key may therefore ask again, and one with a key never does: nothing runs twice.
 package execs

@@ -20,7 +20,7 @@ const (
 	pulse = time.Second
 )
 
-// ResumableConfig describes a Resumable. All fields are required.
+// ResumableConfig describes a Resumable. All fields but Lease and Stays are required.
 type ResumableConfig struct {
 	Config
 	Links      *Links
@@ -30,6 +30,10 @@ type ResumableConfig struct {
 	Host func(name string) *musterv1.ProcRef
 	// End ends the context of Run.
 	End context.CancelCauseFunc
+	// Lease is that of the caller, if it has one. Its commands then wait for a silent host as long as
+	// Stays reports that their rank has its place there.
+	Lease []byte
+	Stays func(rank uint32, host string) bool
 }
 
 // Resumable is a Call whose commands outlive it. Safe for concurrent use.
@@ -76,6 +80,7 @@ func (r *Resumable) visit(ticket *musterv1.ExecTicket) *visit {
 	v := &visit{changed: make(chan struct{}, 1), consumed: make(chan struct{}, 1), machine: ticket.GetHost()}
 	v.execClaim = &musterv1.ExecClaim{
 		Key: ticket.GetKey(), Owner: r.cfg.Owner, World: r.cfg.Start.GetWorld(), Generation: r.cfg.Generation, Rank: rank,
+		Lease: r.cfg.Lease,
 	}
 	if v.begun = len(ticket.GetKey()) > 0; !v.begun {
 		v.execClaim.Key = make([]byte, 16)
@@ -291,15 +296,18 @@ func (r *Resumable) follow(ctx context.Context, v *visit) (lost *musterv1.ExecEx
 func (r *Resumable) awaitHost(ctx context.Context, v *visit, order *musterv1.ExecOrder, limit time.Duration) (lost *musterv1.ExecExit) {
 	var asked *Session
 	var refusals <-chan *musterv1.ExecReport
-	for began := time.Now(); time.Since(began) < limit; {
+	mayReturn := func() bool { return v.begun && len(r.cfg.Lease) > 0 && r.cfg.Stays(v.execClaim.Rank, v.machine) }
+	for began := time.Now(); time.Since(began) < limit || mayReturn(); {
 		if _, host := r.cfg.Links.sides(v.link); host != nil || ctx.Err() != nil || len(v.consumed) > 0 {
 			return nil
 		}
-		host := r.cfg.Host(v.machine)
-		if host == nil {
+		var session *Session
+		if host := r.cfg.Host(v.machine); host != nil {
+			session = r.cfg.Session(host)
+		} else if !mayReturn() {
 			return aborted("its host %s is lost, has left, or now runs an older release", v.machine)
 		}
-		if session := r.cfg.Session(host); session != nil && session != asked {
+		if session != nil && session != asked {
 			id, reports := session.open()
 			if session.queue(&musterv1.ExecOrder{Id: id, Body: order.Body}) {
 				defer session.close(id)

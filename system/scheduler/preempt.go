@@ -19,6 +19,7 @@ import (
 //	no set of victims makes room                                    nothing
 //	time limits make room before the chosen victims would be gone   a prospect
 //	all chosen victims are ending anyway                            nothing
+//	the world's caller gives up before the victims would be gone    nothing
 //	min-run still protects a chosen victim                          a prospect
 //	otherwise                                                       the victims are preempted
 //
@@ -58,7 +59,9 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) (*preemption, *reserva
 	case w.onlyReserved:
 		return nil, nil
 	}
-	v.cannotPreempt = true
+	if w.givesUpNs() == never { // otherwise a more patient world of its kind may still succeed
+		v.cannotPreempt = true
+	}
 	if p.candidates == nil {
 		p.candidates = p.findCandidates()
 	}
@@ -183,12 +186,25 @@ func (s *victimSearch) victimsOrProspect(e *eligible) (victims []*world, l *layo
 	switch {
 	case prospect != nil:
 		return nil, nil, prospect
-	case !slices.ContainsFunc(victims, wouldGoOn):
+	case !slices.ContainsFunc(victims, wouldGoOn), goneNs > w.givesUpNs():
 		return nil, nil, nil
 	case fromNs > s.nowNs:
 		return nil, nil, s.awaitMinRun(victims, l, fromNs)
 	}
 	return victims, l, nil
+}
+
+// givesUpNs returns when the caller of a waiting world withdraws it, as with salloc --immediate. A
+// world of a job has waited for its dependencies, so it may have no time left.
+func (w *world) givesUpNs() int64 {
+	patienceNs := w.Record.Spec.GetLease().GetPatienceNs()
+	switch {
+	case patienceNs <= 0:
+		return never
+	case w.Record.Replica != nil:
+		return w.attemptSinceNs
+	}
+	return w.attemptSinceNs + min(patienceNs, never/2)
 }
 
 // preemptionTimes returns when some victims can be preempted together, and when all are then gone.

@@ -279,7 +279,7 @@ func (p *pass) spareBeside(w *world, l *layout) map[*node]fsm.Room {
 // first recalls the loans that are in the way.
 func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
 	r.world = w
-	if r.victims == nil {
+	if r.victims == nil && r.atNs <= w.givesUpNs() {
 		p.recallLoans(w, r)
 	}
 	need, isEnough := p.roomToKeepInTeam(w, t, r.layout.total(w))

@@ -34,7 +34,8 @@ var ErrExecEnded = errors.New("the exec has ended")
 // while others send input.
 //
 // It goes on after a change of the leader, a reload of the agent, or up to a minute without a
-// network, unless the cluster or a host is of an older release.
+// network, unless the cluster or a host is of an older release. With ExecStart.Lease it waits for a
+// leader without a limit, and lasts as long as that lease: see Cluster.Attend.
 type Exec struct {
 	resuming *resumingExec // if it is not nil, the other fields are unused
 
@@ -106,7 +107,7 @@ func (c *Client) callExec(ctx context.Context, conn grpc.ClientConnInterface, q 
 	case refusal.GetReason() == musterv1.Reason_REASON_FULL && q.GetResume() == nil: // other commands may run for days
 		return nil, &final{err: err}
 	case refusal == nil && status.Code(err) == codes.Unimplemented:
-		return nil, rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED, "the server is of an older release; see 'muster cluster upgrade-check'")
+		return nil, errOlderServer()
 	}
 	return &execCall{stream, cancel, accepted.GetGeneration()}, err
 }

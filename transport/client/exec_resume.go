@@ -82,7 +82,7 @@ func (e *resumingExec) run(present *execCall) error {
 		}
 		e.client.learn(rpcstatus.Refusal(err))
 		_ = sleep(e.client.ctx, firstPause-time.Since(began)) // in case each call breaks at once
-		ctx, cancel := context.WithTimeout(e.client.ctx, execResumeTimeout)
+		ctx, cancel := e.patience()
 		present, err = do(ctx, e.client, call{op: "exec", read: true},
 			func(ctx context.Context, conn grpc.ClientConnInterface) (*execCall, error) {
 				if q := e.request(generation); q.Resume.More || len(q.Resume.Open) > 0 {
@@ -100,6 +100,14 @@ func (e *resumingExec) run(present *execCall) error {
 			return io.EOF
 		}
 	}
+}
+
+// patience bounds the search for a leader. Only a leader can tell that a lease has ended.
+func (e *resumingExec) patience() (context.Context, context.CancelFunc) {
+	if len(e.start.GetLease()) > 0 {
+		return context.WithCancel(e.client.ctx)
+	}
+	return context.WithTimeout(e.client.ctx, execResumeTimeout)
 }
 
 // request begins another call.

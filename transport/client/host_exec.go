@@ -18,6 +18,7 @@ type ExecHandler interface {
 	// Exec runs a command, and returns when it has ended and its output is written. It must end the
 	// command when ctx ends: then the caller or the session has gone. Each call has a goroutine of its
 	// own. A command reaches the handler once, and only while the host's lease is valid.
+	// If the leader has ended a command that can resume, the cause of ctx is ErrExecEnded.
 	Exec(ctx context.Context, c *Command) *musterv1.ExecExit
 }
 

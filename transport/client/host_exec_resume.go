@@ -29,9 +29,10 @@ type keptCommand struct {
 	stream   *execStream
 	heard    chan struct{} // has an element after a segment of the caller
 	rerouted chan struct{}
-	steps    sync.RWMutex // held for writing while the command is frozen
-	finished atomic.Bool  // the stream has the exit
-	begun    bool         // it may have started; belongs to the goroutine of serve
+	steps    sync.RWMutex            // held for writing while the command is frozen
+	finished atomic.Bool             // the stream has the exit
+	end      context.CancelCauseFunc // of the command's context
+	begun    bool                    // it may have started; belongs to the goroutine of serve
 }
 
 // execRoute leads to the leader of a session. Its connection is its own, so that no report or order
@@ -79,7 +80,8 @@ func (h *hosting) keep(c *Command, from frozenCommand) {
 	c.kept = &keptCommand{stream: stream, heard: make(chan struct{}, 1), rerouted: make(chan struct{}, 1), begun: from.Handler != nil}
 	c.kept.finished.Store(from.Finished)
 	c.reading, c.Inherited = make(chan struct{}, 1), from.Handler
-	c.ctx, c.cancel = context.WithCancel(h.member.ctx)
+	c.ctx, c.kept.end = context.WithCancelCause(h.member.ctx)
+	c.cancel = func() { c.kept.end(nil) }
 	h.kept.mu.Lock()
 	defer h.kept.mu.Unlock()
 	if h.kept.byKey == nil {
@@ -124,12 +126,17 @@ func (k *keptCommands) serve(c *Command) {
 	away := time.AfterFunc(execResumeTimeout, c.cancel)
 	defer away.Stop()
 	for pause := firstPause; c.ctx.Err() == nil; pause = min(2*pause, longestLongPause) {
+		hasLease := len(c.Order.GetClaim().GetLease()) > 0
+		if hasLease && (c.kept.begun || c.kept.finished.Load()) { // the leader ends it with that lease
+			away.Stop()
+		}
 		k.mu.Lock()
 		route := k.route
 		k.mu.Unlock()
 		if route != nil && route.ctx.Err() == nil {
 			connected, err := route.call(c, away)
 			if errors.Is(err, io.EOF) || errors.Is(err, errStreamBroken) {
+				c.kept.end(ErrExecEnded)
 				return
 			}
 			if connected {

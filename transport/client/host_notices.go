@@ -18,6 +18,8 @@ type Notice struct {
 	Signal  syscall.Signal
 	// Hang says why the world hangs. Only rank 0 of a batch job gets it.
 	Hang string
+	// GPUsOut has bit i set if device i of the rank is out of service. Only batch jobs get it.
+	GPUsOut uint64
 }
 
 // NoticeHandler is a HostHandler that passes notices on to programs. Its host must have "notices"
@@ -35,6 +37,7 @@ func (h *hosting) setNotices(all *musterv1.Notices) {
 	for _, n := range all.GetRuns() {
 		notice := Notice{Preempted: n.GetPreempted(), Warning: n.GetWarning(), Signal: syscall.Signal(n.GetWarnSignal())}
 		notice.Hang = n.GetHang()
+		notice.GPUsOut = n.GetGpusOut()
 		if notice.Preempted {
 			notice.Deadline = time.Now().Add(time.Duration(n.GetPreemptedInNs()))
 		}

@@ -61,6 +61,7 @@ func execStart(q *musterv1.ExecStart) error {
 		maxBytes("start", sizeAsGiven(q), maxExecStart), world("start.world", q.GetWorld()), rank("start.rank", q.GetRank()),
 		atMost("start.parallel", q.GetParallel(), maxExecParallel), text("start.launch", q.GetLaunch(), maxName),
 		text("start.terminal.term", terminal.GetTerm(), maxName), windowSize("start.terminal.size", terminal.GetSize()),
+		maxBytes("start.lease", len(q.GetLease()), leaseBytes),
 	)
 }
 

@@ -53,6 +53,8 @@ func Check(m proto.Message) error {
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.DumpRequest:
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
+	case *musterv1.AttendRequest:
+		return attend(m)
 	case *musterv1.ServeExecRequest:
 		return serveExecRequest(m)
 	case *musterv1.ExecRequest:

@@ -113,6 +113,9 @@ func (c *conn) noteHangUp(err error) {
 	}
 }
 
+// wasCutOff reports whether the server has closed the connection, as after unanswered pings.
+func (c *conn) wasCutOff() bool { return c.closed.Load() && !c.hungUp.Load() }
+
 func (c *conn) Close() error {
 	c.release()
 	return c.Conn.Close()

@@ -94,11 +94,22 @@ func countBegun(tickets []*musterv1.ExecTicket) (n int) {
 
 // open makes this call the one of its commands, until leave gets the reason of its end.
 func (e *execCall) open(ctx context.Context, generation uint64) (leave func(*error)) {
+	var lease []byte
+	e.s.local(func(st *fsm.State) {
+		if st.HasLeases() {
+			lease = e.first.GetStart().GetLease()
+		}
+	})
 	call := execs.NewResumable(execs.ResumableConfig{
 		Config: e.config(ctx, generation), Links: &e.s.links, Owner: callerOf(ctx), Generation: generation, End: e.end,
 		Host: func(name string) (host *musterv1.ProcRef) {
 			e.s.local(func(st *fsm.State) { host = st.ResumingHost(name) })
 			return host
+		},
+		Lease: lease,
+		Stays: func(rank uint32, host string) (stays bool) {
+			e.s.local(func(st *fsm.State) { stays = st.RankStaysOn(generation, rank, host) })
+			return stays
 		},
 	})
 	e.call.Store(call)
@@ -107,7 +118,7 @@ func (e *execCall) open(ctx context.Context, generation uint64) (leave func(*err
 		switch refused := rpcstatus.Refusal(err) != nil; {
 		case err == nil, refused && !rpcstatus.Transient(err):
 			call.Leave(execs.Done)
-		case refused, e.term.Err() != nil, client.closed.Load() && !client.hungUp.Load():
+		case refused, e.term.Err() != nil, client.wasCutOff(), len(lease) > 0:
 			call.Leave(execs.CutOff)
 		default:
 			call.Leave(execs.HungUp)
@@ -155,7 +166,7 @@ func (v *memberService) ServeExec(stream grpc.BidiStreamingServer[musterv1.Serve
 	close(linked)
 	for uncounted := 0; uncounted < maxUncounted; {
 		payer, rights, allowed := s.checkClaim(callerOf(ctx), first.GetClaim())
-		if !allowed {
+		if !allowed || s.hasLostCaller(first.GetClaim()) {
 			break
 		}
 		if host.Count(func() (func(), error) { return s.takeKept(ctx, payer, rights) }) != nil {

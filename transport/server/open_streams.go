@@ -21,7 +21,7 @@ import (
 const (
 	// Teams share so many sessions, and so many execs and transfers, on each node.
 	sharedSessions, sharedStreams = 1 << 20, 1 << 13
-	// All callers share so many watches. They are apart, so that no flood of them refuses an exec.
+	// All callers share so many watches and leases. They are apart, so that no flood refuses an exec.
 	sharedWatches = 1 << 14
 	// maxOwnSessions is for a host or a pass. It needs a second session while the first has not ended
 	// yet.
@@ -104,7 +104,7 @@ func (s *Server) takeStream(o *openStream, rights fsm.Rights) (release func(), o
 	switch o.request.(type) {
 	case *musterv1.SessionRequest:
 		table, capacity = &s.streams.sessions, sharedSessions
-	case *musterv1.WatchRequest, *healthgrpc.HealthCheckRequest:
+	case *musterv1.WatchRequest, *musterv1.AttendRequest, *healthgrpc.HealthCheckRequest:
 		watches, account := &s.streams.watches, s.flowOf(o.caller, "").Caller
 		return func() { watches.Release(rights, account, 1) }, watches.Take(rights, account, 1, sharedWatches)
 	}

@@ -17,6 +17,7 @@
 //
 //	flagdef    declares a flag with its parser
 //	base       global flags, the connection, exit codes
+//	attend     holds the lease of a shell, an allocation or a step
 //	lookup     finds the world or the job that a name means
 //	specflags  turns flags into the spec of a world; start there to add a flag to submit
 //	jobfile    turns a job file into a request

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/admin"
+	"muster/cmd/internal/cli/attend"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/batch"
 	"muster/cmd/internal/cli/bench"
@@ -122,6 +123,7 @@ func sections() []section {
 		{"Tools", map[string]builder{
 			"bench": bench.New, "version": newVersion,
 			"keep": plain(serve.NewKeep), "mpirun": serve.NewMpirun, "pin-image": plain(submit.NewPinImage),
+			"attend": attend.NewCompanion,
 		}},
 	}
 }

@@ -68,6 +68,8 @@ type Batch struct {
 
 	// IsAllocation means that no script runs: salloc or srun holds the nodes from outside.
 	IsAllocation bool `json:",omitempty"`
+	// Lease is the hexadecimal id of the lease with which the leader ends a running allocation.
+	Lease string `json:",omitempty"`
 	// WarnsScript sends the signal before the time limit to the script, and not to the tasks.
 	WarnsScript bool `json:",omitempty"`
 	// LoginShell means that the interpreter reads a profile, which may replace PATH.

@@ -84,14 +84,15 @@ var rules = []rule{
 
 	// Only the command line imports cobra, so all other code works without one.
 	command("", cli+"**", in+"slurm", in+"bench/members", host+"hardware"),
-	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch", in+"slurm"),
-	command("batch", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm", child+"batchnode"),
+	command("submit", cli+"attend", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch", in+"slurm"),
+	command("batch", cli+"attend", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm", child+"batchnode", child+"keeper"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", in+"slurm"),
 	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", child+"sshd", "golang.org/x/crypto/ssh"),
 	command("admin", cli+"base", cli+"lookup", in+"statefile", "system/migrate", "system/webhook"),
 	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", child+"keeper", child+"mpirun", in+"slurm",
 		"raftnode/storage", "system/webhook"),
 	command("bench", cli+"base", in+"bench/**"),
+	command("attend", cli+"base"),
 	command("bugreport", cli+"base"),
 	command("jobfile", cli+"specflags"),
 	command("specflags", cli+"base", cli+"lookup", host+"hardware", host+"rankenv", in+"slurm"),

@@ -113,6 +113,13 @@ func (c *Config) setTimes(now time.Time) {
 type Notice struct {
 	// Visitor is where the agent has a caller for the head: see visit.go.
 	Visitor *AgentAddress `json:",omitempty"`
+	// Guest is that caller, and Exec the key of its exec: see visit_resume.go. ExecHasEnded comes with
+	// an empty Visitor, so that an older node ignores it.
+	Guest        Guest  `json:",omitzero"`
+	Exec         string `json:",omitempty"`
+	ExecHasEnded bool   `json:",omitempty"`
+	// GPUsOut replaces the GPUs of the node that are out of service.
+	GPUsOut *GPUSet `json:",omitempty"`
 
 	Signal syscall.Signal       `json:",omitempty"`
 	Scope  musterv1.SignalScope `json:",omitempty"`

@@ -74,6 +74,8 @@
 //	output_upload.go        where the files of a job with an upload land
 //	secrets.go              which output is masked, and where
 //	hold.go                 what stands in for the script of salloc, or of a srun without a job
+//	visit_resume.go         how a visit outlasts its exec
+//	tether.go               the stream of bytes that does so
 //	terminal.go             --pty
 //	pmi.go                  the keys and barriers of MPICH
 //

@@ -94,9 +94,14 @@ func (h *head) runScript(command []string) (Status, error) {
 		return Status{}, fmt.Errorf("%v", err)
 	}
 	h.tellWorkers(message{Welcome: nodes})
-	for _, l := range links[1:] {
-		go h.followWorker(l)
+	for rank := 1; rank < len(links); rank++ {
+		go h.followWorker(rank)
 	}
+	go func() {
+		for out := range h.gpusOut {
+			h.room.setGPUsOut(0, out)
+		}
+	}()
 	if h.batch.IsAllocation {
 		return h.awaitRelease(), nil
 	}
@@ -210,11 +215,14 @@ func resolves(ctx context.Context, name string) bool {
 }
 
 // followWorker takes the messages of a worker until its link ends.
-func (h *head) followWorker(l *link) {
+func (h *head) followWorker(rank int) {
 	for {
-		m, err := l.control.receive()
+		m, err := h.links[rank].control.receive()
 		if err != nil {
 			return
+		}
+		if m.GPUsOut != nil {
+			h.room.setGPUsOut(rank, *m.GPUsOut)
 		}
 		if m.TasksReport {
 			h.duty.noteReportOfWorker()
@@ -336,7 +344,7 @@ func (h *head) serveStep(s *stream, w want) {
 			h.reportWaitingEverywhere()
 		}
 		if m.Ended != nil {
-			if !isFromOutside {
+			if !isFromOutside || h.batch.IsAllocation {
 				h.noteOutcome(began, *m.Ended)
 			}
 			h.awaitStopIfLost()

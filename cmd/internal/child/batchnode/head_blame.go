@@ -13,6 +13,9 @@ import (
 //
 // For example, step 0 fails with 7, and step 1 then succeeds. If the script exits with 7, the task
 // of step 0 is the cause. If it exits with 1, the script itself is.
+//
+// An allocation has the status of its caller instead. There only a step with that very code counts,
+// since a person may have tried many. Without one, the cause lies with the caller, and on no host.
 
 // failure is a step in which a task has failed.
 type failure struct {
@@ -53,18 +56,27 @@ func (h *head) endingAfter(script Status) Ending {
 	h.mu.Lock()
 	gaveUp := h.gaveUp
 	// An outlived failure still counts if the script exits with its code, as after a cleanup.
-	first := slices.IndexFunc(h.failures, func(f failure) bool { return !f.outlived || f.code == script.Code })
+	counts := func(f failure) bool { return script.Code != 0 && (!f.outlived || f.code == script.Code) }
+	if h.batch.IsAllocation {
+		counts = func(f failure) bool { return f.code == script.ShellCode() }
+	}
+	first := slices.IndexFunc(h.failures, counts)
 	h.mu.Unlock()
 	switch {
 	case h.stopped.Err() != nil:
 		return Ending{Status: script}
 	case gaveUp != "":
 		return failedEnding(errors.New(gaveUp))
-	case script.Code == 0 || first < 0:
+	case first < 0 && h.batch.IsAllocation && !script.isSuccess():
+		return h.blameCaller(script)
+	case first < 0:
 		return Ending{Status: script}
 	}
 	f := h.failures[first] // needs no lock: the list is fixed once the node is ending
 	end := Ending{Status: script, Failure: f.Text, Lines: f.Lines}
+	if h.batch.IsAllocation {
+		end.Lines = nil // the output is only for its caller
+	}
 	isOnWorker := f.Node > 0 && f.Node < len(h.links)
 	if !isOnWorker {
 		return end

@@ -7,12 +7,13 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"muster/cmd/internal/child/keeper"
 )
 
 // The job of salloc, or of a srun without a job, has no script. In its place the head follows a
-// hold, which is one stream of its caller's visit. So the job ends on its host, whatever happens to
-// the caller:
+// hold, which is one stream of its caller's visit:
 //
 //	THE CALLER                   THE HEAD
 //	releases the hold            exits with that status, as it would with the script's
@@ -20,11 +21,16 @@ import (
 //	is killed, or cut off        cancels the job when the visit ends
 //	does not come in time        cancels the job
 //
+// If the caller holds a lease, the leader decides the last two cases, and stops the job. The head
+// then waits for the caller without a limit, since it cannot tell an outage from an absence.
+//
 // The head answers each message with Holds. If the job ends first, it sends the reason as an Error.
 
 const (
 	// callerPatience is how long the nodes wait for a caller, which may have been killed in the queue.
 	callerPatience = time.Minute
+	// afterLoss is how long the leader may take to stop a job whose lease has ended, and to say why.
+	afterLoss = 5 * time.Second
 	// afterKill is how long a host may take to end a node whose task has run out of memory.
 	afterKill = time.Second
 )
@@ -33,20 +39,23 @@ const (
 type release struct {
 	Status   Status
 	Detaches bool `json:",omitempty"`
+	// AbortedBy is the signal for which the caller has killed its tasks, if any.
+	AbortedBy syscall.Signal `json:",omitempty"`
 }
 
 // heldJob is the head's end of the hold.
 type heldJob struct {
 	// isTaken is set by the one caller, or when it is too late for that.
-	isTaken  atomic.Bool
-	released chan Status
+	isTaken   atomic.Bool
+	released  chan Status
+	abortedBy syscall.Signal // set before released gets its value
 }
 
 // awaitRelease stands in for the script of an allocation, and returns its status.
 func (h *head) awaitRelease() Status {
 	h.held.released = make(chan Status, 1)
 	late := time.AfterFunc(callerPatience, func() {
-		if h.held.isTaken.CompareAndSwap(false, true) {
+		if h.batch.Lease == "" && h.held.isTaken.CompareAndSwap(false, true) {
 			h.abandon("its caller has not come")
 		}
 	})
@@ -63,8 +72,34 @@ func (h *head) awaitRelease() Status {
 // abandon cancels the job, unless it is ending already.
 func (h *head) abandon(why string) {
 	if h.ending.Err() == nil {
-		h.keeper.report(keeper.Report{Cancelled: true})
+		h.keeper.report(keeper.Report{Cancelled: true, ByCaller: true})
 		h.giveUp(why)
+	}
+}
+
+// whyCancelled returns the reason for a job that one of its own processes cancels.
+func (h *head) whyCancelled() string {
+	if h.batch.IsAllocation {
+		return "one of its tasks has cancelled it"
+	}
+	return CancelledByScript
+}
+
+// blameCaller returns the end of an allocation that has failed although none of its tasks has.
+func (h *head) blameCaller(status Status) Ending {
+	h.keeper.report(keeper.Report{ByCaller: true})
+	if signal := h.held.abortedBy; signal != 0 {
+		return Ending{Status: status, Failure: "its caller got " + unix.SignalName(signal) + ", and has killed the tasks"}
+	}
+	how, _ := describeFailure(status)
+	return Ending{Status: status, Failure: "the command on its caller's machine " + how}
+}
+
+// awaitEnding waits for some time at most.
+func (h *head) awaitEnding(patience time.Duration) {
+	select {
+	case <-h.ending.Done():
+	case <-time.After(patience):
 	}
 }
 
@@ -79,15 +114,15 @@ func (h *head) serveHold(s *stream) {
 	stopWatching := context.AfterFunc(h.ending, func() { s.send(message{Error: h.whyEnding()}) })
 	m, _ := s.receive()
 	if m.Release == nil {
+		if h.batch.Lease != "" {
+			h.awaitEnding(afterLoss)
+		}
 		h.abandon("its caller has gone")
 		return
 	}
 	wasKilled := m.Release.Status.ShellCode() == signalExit+int(syscall.SIGKILL)
 	if wasKilled { // a lack of memory would be the better cause
-		select {
-		case <-h.ending.Done():
-		case <-time.After(afterKill):
-		}
+		h.awaitEnding(afterKill)
 	}
 	isInTime := stopWatching()
 	if isInTime {
@@ -97,12 +132,14 @@ func (h *head) serveHold(s *stream) {
 	_ = s.SetReadDeadline(time.Now().Add(lastWords))
 	_, _ = s.receive()
 	if isInTime && !m.Release.Detaches {
+		h.held.abortedBy = m.Release.AbortedBy
 		h.held.released <- m.Release.Status
 	}
 }
 
 // A Hold is the caller's end. It lasts no longer than its Visit.
 type Hold struct {
+	visit  *Visit
 	stream *stream
 	ended  chan struct{}
 	err    error // set before ended is closed
@@ -117,7 +154,7 @@ func (v *Visit) Hold() (*Hold, error) {
 	if err != nil {
 		return nil, cmp.Or(v.loss(), err)
 	}
-	h := &Hold{stream: s, ended: make(chan struct{})}
+	h := &Hold{visit: v, stream: s, ended: make(chan struct{})}
 	go func() {
 		defer close(h.ended)
 		m, err := s.receive()
@@ -140,12 +177,15 @@ func (h *Hold) Err() error {
 }
 
 // Release ends the job with a status. It fails if the hold has ended before.
-func (h *Hold) Release(status Status) error { return h.end(release{Status: status}) }
+func (h *Hold) Release(status Status) error {
+	return h.end(release{Status: status, AbortedBy: syscall.Signal(h.visit.abortedBy.Load())})
+}
 
 // Detach lets the job outlast its caller. It fails if the hold has ended before.
 func (h *Hold) Detach() error { return h.end(release{Detaches: true}) }
 
 func (h *Hold) end(r release) error {
+	h.visit.closeIfSilent(callerPatience)
 	h.stream.send(message{Release: &r})
 	return h.Err()
 }

@@ -36,6 +36,8 @@ type node struct {
 	head  *head // nil on a worker
 	// gathered is closed when the head can serve steps.
 	gathered chan struct{}
+	guests   guests      // only on the head
+	gpusOut  chan GPUSet // has the latest notice that the head's room lacks
 
 	// hostEnv is job.Env without the image of the job.
 	hostEnv      []string
@@ -116,6 +118,7 @@ func newNode(terminated <-chan struct{}) (n *node, err error) {
 		gathered:       make(chan struct{}),
 		missedWarnings: make(chan syscall.Signal, 1),
 		hangs:          make(chan string, 1),
+		gpusOut:        make(chan GPUSet, 1),
 	}
 	n.cfg, err = takeConfig()
 	if err != nil {
@@ -199,8 +202,16 @@ func (n *node) obey(notices []Notice) {
 			notice.Scope = musterv1.SignalScope_SIGNAL_SCOPE_PROGRAM
 		}
 		switch script := int(n.script.Load()); {
+		case notice.ExecHasEnded:
+			n.guests.end(notice.Guest, notice.Exec)
 		case notice.Visitor != nil:
-			go n.serveVisit(*notice.Visitor)
+			go n.serveVisit(notice)
+		case notice.GPUsOut != nil:
+			select {
+			case <-n.gpusOut: // outdated
+			default:
+			}
+			n.gpusOut <- *notice.GPUsOut
 		case notice.Hang != "":
 			n.receiveHang(notice.Hang)
 		case notice.Signal == 0:
@@ -307,7 +318,9 @@ func (n *node) serve(s *stream) {
 	switch {
 	case err != nil:
 	case request.Describe:
-		s.send(message{Job: &n.job})
+		described := n.job
+		described.Resumes = s.visitResumes
+		s.send(message{Job: &described})
 	case request.Visitor != nil && s.isOfVisitor:
 		s.send(message{Job: n.head.describeTo(*request.Visitor)})
 	case request.Holds && s.isOfVisitor:
@@ -326,7 +339,7 @@ func (n *node) serve(s *stream) {
 		s.send(n.head.pinOnce(*request.Pin))
 	case request.Cancel:
 		n.keeper.report(keeper.Report{Cancelled: true})
-		n.head.giveUp(CancelledByScript)
+		n.head.giveUp(n.head.whyCancelled())
 	}
 }
 

@@ -16,6 +16,9 @@ import (
 //
 // Where a step has a choice, it gets the nodes with the fewest steps. So steps that a script starts
 // in the background spread over the job, as they do under Slurm.
+//
+// A step avoids GPUs that are out of service, and waits for sound ones. Only if its nodes have too
+// few of those does it get the others, with a warning.
 
 // maxStepsOfNode bounds the steps that run on a node at once, since each costs it threads and open
 // files. Further steps wait, even if they overlap.
@@ -28,13 +31,33 @@ type room struct {
 	mu      sync.Mutex
 	nodes   []nodeRoom
 	steps   int           // the number of the next step
-	changed chan struct{} // closed and replaced when a step has ended
+	changed chan struct{} // closed and replaced when a waiting step may fit
 }
 
 type nodeRoom struct {
 	free    slurm.Share
 	heldGPU []bool
+	gpusOut GPUSet
 	steps   int
+}
+
+// A GPUSet has bit i set for the job's GPU with the index i on a node.
+type GPUSet uint64
+
+func (s GPUSet) has(gpu int) bool { return gpu >= 0 && s>>gpu&1 != 0 }
+
+// soundGPUs counts the GPUs in service, and those of them that no step holds.
+func (n *nodeRoom) soundGPUs() (all, free int) {
+	for gpu, isHeld := range n.heldGPU {
+		if n.gpusOut.has(gpu) {
+			continue
+		}
+		all++
+		if !isHeld {
+			free++
+		}
+	}
+	return all, free
 }
 
 func newRoom(nodes []Node) *room {
@@ -72,11 +95,21 @@ func (r *room) reserve(ctx context.Context, w want, onWait func()) (_ grant, rel
 
 // take grants a step if enough nodes have room for its largest share, Shares[0]. r.mu must be held.
 func (r *room) take(w want) (g grant, isGranted bool) {
+	gpus := w.Shares[0].GPUs
 	isBusy := func(node int) bool {
-		lacksRoom := !w.Overlaps && !r.nodes[node].free.Holds(w.Shares[0])
+		sound, free := r.nodes[node].soundGPUs()
+		awaitsSoundGPUs := free < gpus && gpus <= sound
+		lacksRoom := !w.Overlaps && (awaitsSoundGPUs || !r.nodes[node].free.Holds(w.Shares[0]))
 		return lacksRoom || r.nodes[node].steps >= maxStepsOfNode
 	}
-	others := slices.DeleteFunc(slices.Clone(w.Candidates), isBusy)
+	others := slices.DeleteFunc(slices.Clone(w.Candidates), func(node int) bool {
+		sound, _ := r.nodes[node].soundGPUs()
+		return sound < gpus
+	})
+	if len(w.Required)+len(others) < len(w.Shares) {
+		others = slices.Clone(w.Candidates)
+	}
+	others = slices.DeleteFunc(others, isBusy)
 	slices.SortStableFunc(others, func(a, b int) int { return cmp.Compare(r.nodes[a].steps, r.nodes[b].steps) })
 	g.Nodes = slices.Concat(w.Required, others)
 	if len(g.Nodes) < len(w.Shares) || slices.ContainsFunc(w.Required, isBusy) {
@@ -85,7 +118,13 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 	g.Nodes = g.Nodes[:len(w.Shares)]
 	slices.Sort(g.Nodes)
 	for i, node := range g.Nodes {
-		g.GPUs = append(g.GPUs, r.nodes[node].chooseGPUs(w.Shares[i].GPUs))
+		g.GPUs = append(g.GPUs, r.nodes[node].chooseGPUs(w.Shares[i].GPUs, w.Overlaps))
+		if out := r.nodes[node].gpusOut; out != 0 {
+			if g.GPUsOut == nil {
+				g.GPUsOut = map[int]GPUSet{}
+			}
+			g.GPUsOut[node] = out
+		}
 	}
 	g.Step = r.steps
 	r.steps++
@@ -93,11 +132,15 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 	return g, true
 }
 
-// chooseGPUs picks free GPUs first, and then held GPUs, which only an overlapping step can need.
-func (n *nodeRoom) chooseGPUs(count int) (chosen []int) {
-	for _, takesHeld := range []bool{false, true} {
+// chooseGPUs prefers sound GPUs, and among those free ones. Only an overlapping step gets held GPUs.
+func (n *nodeRoom) chooseGPUs(count int, overlaps bool) (chosen []int) {
+	type kind struct{ isOut, isHeld bool }
+	for _, wanted := range []kind{{}, {isHeld: true}, {isOut: true}, {isOut: true, isHeld: true}} {
+		if wanted.isHeld && !overlaps {
+			continue
+		}
 		for gpu, isHeld := range n.heldGPU {
-			if isHeld == takesHeld && len(chosen) < count {
+			if wanted == (kind{n.gpusOut.has(gpu), isHeld}) && len(chosen) < count {
 				chosen = append(chosen, gpu)
 			}
 		}
@@ -130,6 +173,18 @@ func (r *room) release(w want, g grant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.account(w, g, removeStep)
+	r.wakeSteps()
+}
+
+func (r *room) setGPUsOut(node int, out GPUSet) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.nodes[node].gpusOut = out
+	r.wakeSteps()
+}
+
+// wakeSteps lets the waiting steps try again. r.mu must be held.
+func (r *room) wakeSteps() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }

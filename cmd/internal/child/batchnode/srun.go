@@ -28,6 +28,12 @@ var ErrNoJob = errors.New("this is no job of 'muster sbatch'")
 // ErrOtherJob means that --jobid is not the job of this process, so the step needs a Visit.
 var ErrOtherJob = errors.New("that is another job")
 
+// ErrLost is in the error of a step whose visit has ended before its last output and its exits.
+var ErrLost = errors.New("lost")
+
+// abortPatience is how long an srun that must end waits for a sign of its job.
+const abortPatience = 10 * time.Second
+
 // Ulimits are the umask and the limits that tasks get.
 type Ulimits = proc.Ulimits
 
@@ -89,12 +95,14 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 	code, err = s.run(ctx)
 	isUnfinished := err != nil || s.isCutOff
 	if loss := s.Visit.loss(); loss != nil && isUnfinished {
-		return 0, fmt.Errorf("the step in job %s is lost: %w", s.Visit.job.Names.JobID, loss)
+		return 0, fmt.Errorf("the step in job %s is %w: %w", s.Visit.job.Names.JobID, ErrLost, loss)
 	}
 	return code, err
 }
 
 func (s *srun) run(ctx context.Context) (code int, err error) {
+	stopWatching := context.AfterFunc(ctx, func() { s.Visit.closeIfSilent(abortPatience) })
+	defer stopWatching()
 	if err := s.prepare(); err != nil {
 		return 0, err
 	}
@@ -126,6 +134,7 @@ func (s *srun) run(ctx context.Context) (code int, err error) {
 	followHead := sync.OnceFunc(s.followHead) // a second call waits for the first
 	result := s.awaitContainers(signals)
 	if result == nil { // no container has failed, so the tasks run
+		stopWatching() // from now on a single Ctrl-C ends nothing
 		giveBack := s.takeTerminal()
 		go followHead()
 		go s.feed() // forwards the standard input
@@ -298,6 +307,9 @@ func (s *srun) launch(jobName string) error {
 		l.Tasks = s.plan.tasksOf(i, gpus)
 		l.CPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs)
 		l.GPUs = len(gpus)
+		if slices.ContainsFunc(gpus, s.grant.GPUsOut[l.To].has) {
+			s.notef("warning: a GPU of this step on %s is out of service; ask for fewer GPUs, or see 'muster hosts %[1]s'", node.Name)
+		}
 		s.plan.reportBinding(s.Stderr, l.Tasks, gpus)
 		stream, err := s.dial(message{Launch: &l})
 		if err != nil {

@@ -194,6 +194,10 @@ func (v *supervision) obey(s syscall.Signal) {
 		v.lastInterrupt = time.Now()
 		v.notef("interrupt (one more within 1 sec to abort)")
 	default:
+		if v.Visit != nil {
+			v.Visit.abortedBy.Store(int64(s))
+			v.Visit.closeIfSilent(abortPatience)
+		}
 		v.killAll("forcing job termination")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"sync/atomic"
 
 	"github.com/hashicorp/yamux"
@@ -21,7 +22,7 @@ import (
 //	srun ── leader ── agent of rank 0 ── head ── workers
 //
 // So whoever may exec in a job may visit it, and a visit outlasts whatever an exec outlasts. When
-// it ends, its streams end, which kills their tasks.
+// it ends, its streams end, which kills their tasks. visit_resume.go lets it outlast the agent.
 //
 // The agent starts no process for that exec. It opens a socket, names it to the head in a Notice,
 // and copies bytes once the head has connected. Each checks the other's process id, so a node still
@@ -37,21 +38,32 @@ type Tunnel interface {
 	io.ReadWriteCloser
 	// Err returns why Read has failed, for people; nil until then.
 	Err() error
+	// Reopen waits for another tunnel to the head, after Read has failed. It fails if the head is gone.
+	Reopen(ctx context.Context) (Tunnel, error)
 }
 
 // A Visit is a connection to the head of a job. Safe for concurrent use.
 type Visit struct {
-	tunnel  Tunnel
+	tunnel  Tunnel // the present one; belongs to the reader of tether
+	tether  *tether
 	session *yamux.Session
 	job     *job
 	// lastStep is how the latest step has ended.
-	lastStep atomic.Pointer[Status]
+	lastStep  atomic.Pointer[Status]
+	abortedBy atomic.Int64 // as in a release
+
+	mayResume atomic.Bool
+	// The cause of life is why the visit has ended.
+	life context.Context
+	end  context.CancelCauseFunc
 }
 
 // BeginVisit returns when all nodes of the job have met, or ctx ends. It takes over the tunnel.
 func BeginVisit(ctx context.Context, tunnel Tunnel) (_ *Visit, err error) {
-	session, _ := yamux.Client(tunnel, muxConfig()) // the configuration is valid
-	v := &Visit{tunnel: tunnel, session: session}
+	v := &Visit{tunnel: tunnel}
+	v.life, v.end = context.WithCancelCause(context.Background())
+	v.tether = newTether(tunnel, func() { v.resume(v.life) })
+	v.session, _ = yamux.Client(v.tether, muxConfig()) // the configuration is valid
 	defer context.AfterFunc(ctx, v.Close)()
 	v.job, err = askForJob(v.dial, message{Describe: true})
 	if err != nil {
@@ -59,11 +71,21 @@ func BeginVisit(ctx context.Context, tunnel Tunnel) (_ *Visit, err error) {
 		v.Close()
 		return nil, err
 	}
+	v.mayResume.Store(v.job.Resumes)
 	return v, nil
 }
 
 // Close ends the visit, with the steps that still run.
-func (v *Visit) Close() { _ = v.session.Close() }
+func (v *Visit) Close() {
+	v.lose(net.ErrClosed)
+	_ = v.session.Close()
+}
+
+// lose ends the visit for a reason, unless it has ended.
+func (v *Visit) lose(why error) {
+	v.end(why)
+	_ = v.tether.Close()
+}
 
 // HasID reports whether an id, such as 12 or 7_4, means the visited job.
 func (v *Visit) HasID(id string) bool { return v.job.hasID(id) }
@@ -98,7 +120,7 @@ func (v *Visit) loss() error {
 	if v == nil {
 		return nil
 	}
-	return v.tunnel.Err()
+	return context.Cause(v.life)
 }
 
 // askForJob sends a request that a node answers with its job.

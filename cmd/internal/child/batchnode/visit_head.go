@@ -18,7 +18,7 @@ import (
 
 // This file is the head's end of a visit: see visit.go. A visitor's step shares the job's room and
 // signals like any other. But it is no act of the script: its failure is never the job's cause, and
-// its silence is no hang.
+// its silence is no hang. Only an allocation has all its own steps from visitors.
 
 // TakesVisits reports whether the node with these variables takes visits.
 func TakesVisits(env []string) bool {
@@ -28,10 +28,15 @@ func TakesVisits(env []string) bool {
 }
 
 // serveVisit connects to the agent, and serves the streams of its caller.
-func (n *node) serveVisit(agent AgentAddress) {
-	conn, err := agent.dial()
+func (n *node) serveVisit(notice Notice) {
+	socket, err := notice.Visitor.dial()
 	if err != nil {
 		return // the caller has gone
+	}
+	_ = socket.SetWriteBuffer(SocketBuffer) // the default is rarely larger
+	conn := n.guests.admit(socket, notice, n.batch.Lease)
+	if conn == nil {
+		return
 	}
 	session, _ := yamux.Server(conn, muxConfig()) // the configuration is valid
 	defer session.Close()
@@ -46,7 +51,7 @@ func (n *node) serveVisit(agent AgentAddress) {
 		if err != nil {
 			return
 		}
-		s := &stream{Conn: conn, isOfVisitor: true}
+		s := &stream{Conn: conn, isOfVisitor: true, visitResumes: notice.Guest.Lease != ""}
 		if refusal == "" {
 			go n.serve(s)
 		} else {

@@ -42,6 +42,7 @@ type message struct {
 	Terminate   bool    `json:",omitempty"` // head: the script has ended
 	Blame       *Ending `json:",omitempty"` // head: exit with this Ending, since a task there failed the job
 	TasksReport bool    `json:",omitempty"` // worker: its tasks have begun to report progress
+	GPUsOut     *GPUSet `json:",omitempty"` // worker: as in a Notice
 
 	// On a stream of their own, see pins.go.
 	Pin    *pinRequest   `json:",omitempty"` // worker
@@ -113,6 +114,8 @@ type job struct {
 	StartInImage string `json:",omitempty"`
 	// Visitor answers the request of that name with its counterpart on the head.
 	Visitor visitor `json:",omitzero"`
+	// Resumes answers Describe: the head keeps this visit when its exec breaks.
+	Resumes bool `json:",omitempty"`
 }
 
 // visitor has the variables and the working directory of an srun outside the job.
@@ -138,6 +141,8 @@ type grant struct {
 	Step  int
 	Nodes []int
 	GPUs  [][]int
+	// GPUsOut has the GPUs that are out of service, by the index of their node in the job.
+	GPUsOut map[int]GPUSet `json:",omitempty"`
 	// IsBesideScript means that the hang policy ignores the step, since it stems from a visitor.
 	IsBesideScript bool `json:",omitempty"`
 }
@@ -233,7 +238,8 @@ type stream struct {
 	sending sync.Mutex
 	buffer  []byte // of the last frame
 
-	isOfVisitor bool // only on the head
+	// These are only set on the head.
+	isOfVisitor, visitResumes bool
 }
 
 func (s *stream) sendFrame(kind frameKind, content []byte) error {

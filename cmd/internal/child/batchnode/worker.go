@@ -19,6 +19,11 @@ func (n *node) runWorker() Ending {
 	}
 	blamed := make(chan Ending, 1)
 	go n.followHead(toHead, blamed)
+	go func() {
+		for out := range n.gpusOut {
+			toHead.control.send(message{GPUsOut: &out})
+		}
+	}()
 	if n.duty != nil {
 		go func() {
 			for range n.duty.firstReports {

@@ -22,8 +22,11 @@ type channel struct {
 	// These are valid once served is closed.
 	endingFile      string
 	stopIsExplained bool
-	cancelled       bool
+	verdict         verdict
 }
+
+// verdict is what a batch node says about its own end: see Status.
+type verdict struct{ cancelled, byCaller bool }
 
 func newChannel() (*channel, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|socketCloseOnExec, 0)
@@ -66,7 +69,8 @@ func (k *process) serveChannel(c *channel) {
 		_ = json.Unmarshal(packet[:n], &r) // a malformed report adds nothing
 		c.endingFile = cmp.Or(c.endingFile, string(r.EndingFile))
 		c.stopIsExplained = c.stopIsExplained || r.StopIsExplained
-		c.cancelled = c.cancelled || r.Cancelled
+		c.verdict.cancelled = c.verdict.cancelled || r.Cancelled
+		c.verdict.byCaller = c.verdict.byCaller || r.ByCaller
 		if r.WriteError != "" && !hasWriteError {
 			hasWriteError = true
 			k.noteLogFileError(r.WriteError[:min(len(r.WriteError), maxWriteError)])
@@ -77,13 +81,13 @@ func (k *process) serveChannel(c *channel) {
 // closeChannel takes the last reports of a program that has ended. It then adds to the program's
 // file what a killed program cannot write: the failure, or else why it was stopped. hangs is true
 // if a thread may still wait for that file.
-func (k *process) closeChannel(failure, whyEnded string) (cancelled, hangs bool) {
+func (k *process) closeChannel(failure, whyEnded string) (_ verdict, hangs bool) {
 	k.mu.Lock()
 	c := k.channel
 	k.channel = nil
 	k.mu.Unlock()
 	if c == nil {
-		return false, false
+		return verdict{}, false
 	}
 	_ = unix.Shutdown(c.own, unix.SHUT_RD) // a process that cannot be killed may hold the other end
 	<-c.served
@@ -95,7 +99,7 @@ func (k *process) closeChannel(failure, whyEnded string) (cancelled, hangs bool)
 	if c.endingFile != "" && why != "" {
 		hangs = output.AppendEnding(outputOf(k.spec), c.endingFile, why, k.noteLogFileError)
 	}
-	return c.cancelled, hangs
+	return c.verdict, hangs
 }
 
 // ForBatchScript rewords the advice in a keeper's failure for the output file of a batch script. A

@@ -157,8 +157,8 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	end.exception = message
 	failure, whyEnded := cmp.Or(end.breach, end.oomFailure), k.whyEnded(end.status)
 	logFileHangs := k.files.output.CloseLogFile(failure, whyEnded)
-	cancelled, endingFileHangs := k.closeChannel(failure, whyEnded)
-	end.cancelled = cancelled
+	verdict, endingFileHangs := k.closeChannel(failure, whyEnded)
+	end.verdict = verdict
 	hangs := logFileHangs || endingFileHangs || errorFileHangs || k.stuck
 	if hangs {
 		defer k.news.Close() // a thread that outlasts SIGKILL would keep it open
@@ -213,7 +213,7 @@ type ending struct {
 	spareGroup *Group // nil unless the group stays for another run
 
 	exception string // see Status.Error
-	cancelled bool
+	verdict   verdict
 	logError  error
 	unwritten *Unwritten
 }
@@ -258,7 +258,7 @@ func (k *process) publishEnd(end ending, reusable bool) {
 		s.Group = end.spareGroup
 		k.setCause(s, end)
 		s.Error = end.exception
-		s.Cancelled = end.cancelled
+		s.Cancelled, s.ByCaller = end.verdict.cancelled, end.verdict.byCaller
 		if end.logError != nil {
 			s.LogError, s.Unwritten = end.logError.Error(), end.unwritten
 		}

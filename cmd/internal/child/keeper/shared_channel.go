@@ -23,6 +23,6 @@ type Report struct {
 	StopIsExplained bool `json:",omitempty"`
 	// WriteError becomes Status.LogFileError.
 	WriteError string `json:",omitempty"`
-	// Cancelled becomes Status.Cancelled.
-	Cancelled bool `json:",omitempty"`
+	// Cancelled becomes Status.Cancelled, and ByCaller likewise.
+	Cancelled, ByCaller bool `json:",omitempty"`
 }

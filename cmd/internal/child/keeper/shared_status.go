@@ -40,6 +40,8 @@ type Status struct {
 	Ordered bool `json:",omitempty"`
 	// Cancelled is true if a batch job has cancelled itself.
 	Cancelled bool `json:",omitempty"`
+	// ByCaller is true if the caller of an allocation has caused this end.
+	ByCaller bool `json:",omitempty"`
 	// Error is the exception that the program has left in TORCHELASTIC_ERROR_FILE.
 	Error string
 	// LogError is why the log is incomplete.

@@ -3,6 +3,7 @@ package batch
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/cli/attend"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/daemon"
@@ -26,13 +28,15 @@ import (
 )
 
 // An allocation is the job of salloc, or of a srun without a job. It is a batch job without a
-// script, which lasts while its caller holds it. Somebody ends it whatever happens to the caller:
+// script, which is bound to the lease of its caller (package attend):
 //
 //	THE CALLER                   THE JOB IS ENDED BY
 //	gives up while it waits      the caller
-//	is killed while it waits     the leader, a minute after the last query (fsm.AttendedLabel)
 //	finishes                     the first node, with the status of the command
-//	is killed later              the first node: see batchnode/hold.go
+//	is killed or cut off         the leader, in whichever phase the job is
+//
+// An older cluster has no leases. There the leader ends a queued job a minute after the last query
+// (fsm.AttendedLabel), and the first node ends a running one: see batchnode/hold.go.
 //
 // Nothing can run twice, since only the caller has the command. The job has no restart policy, and
 // is not preemptible. If a request or a restore starts its nodes again, the caller cancels it.
@@ -50,8 +54,8 @@ type allocation struct {
 	id         uint64
 	// order identifies the run of the first node that the caller holds.
 	order uint64
-	// firstFailure is when the caller first failed to enter the job.
-	firstFailure time.Time
+	// failures counts the tries to enter the job.
+	failures int
 
 	visit *batchnode.Visit
 	hold  *batchnode.Hold
@@ -123,7 +127,12 @@ func (a *allocation) run(use func() (int, error)) error {
 	}
 	return a.Connect(func(cluster *client.Cluster) error {
 		a.cluster = cluster
-		err := a.submit(waiting)
+		err := a.takeLease()
+		if err != nil {
+			return err
+		}
+		defer a.lease.Close()
+		err = a.submit(waiting)
 		if err != nil {
 			return err
 		}
@@ -138,6 +147,20 @@ func (a *allocation) run(use func() (int, error)) error {
 		defer a.visit.Close()
 		return withExitCode(use())
 	})
+}
+
+// takeLease binds the job to this process, if the cluster can do that.
+func (a *allocation) takeLease() (err error) {
+	a.lease, err = attend.Take(a.Globals, a.cmd, a.cluster)
+	if a.lease == nil {
+		return err
+	}
+	s := a.submission
+	s.lease = &musterv1.CallerLease{Id: a.lease.ID(), PatienceNs: int64(a.immediate), UntilStarted: s.given.Has("no-shell")}
+	if !s.lease.UntilStarted {
+		s.batch.Lease = hex.EncodeToString(a.lease.ID())
+	}
+	return nil
 }
 
 // submit queues the job. A signal interrupts that only after endPatience, since the answer has the

@@ -15,6 +15,7 @@ import (
 	"muster/cmd/internal/terminal"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
 // An allocation waits for its dependencies, for its turn in the queue, and for its nodes to start
@@ -44,8 +45,9 @@ func (a *allocation) acquire(ctx context.Context) error {
 		case isQueued && !hasQueued:
 			hasQueued = true
 			err = a.announceWait(ctx)
+		case isQueued && a.lease == nil:
+			a.queryQueue(ctx) // shows the leader that the caller lives
 		case isQueued:
-			a.queryQueue(ctx)
 		case firstNode(world).GetState() == musterv1.Assignment_STATE_STARTED:
 			a.order = firstNode(world).GetOrder()
 			err = a.takeHold(ctx)
@@ -64,9 +66,10 @@ func (a *allocation) acquire(ctx context.Context) error {
 }
 
 // takeHold enters the job, and sets a.hold. The wait may have taken hours, so it returns a failure
-// only if that lasts. By then an election is over, or the job shows why it could not start.
+// only if that lasts. By then an election is over, or the job shows why it could not start. It
+// counts tries and not time, which also passes in an outage or after Ctrl-Z.
 func (a *allocation) takeHold(ctx context.Context) (err error) {
-	const patience = 15 * time.Second
+	const maxFailures, interval = 30, 500 * time.Millisecond
 	a.visit, err = a.enter(ctx, a.cluster, a.world)
 	if err == nil {
 		a.hold, err = a.visit.Hold()
@@ -75,11 +78,15 @@ func (a *allocation) takeHold(ctx context.Context) (err error) {
 		}
 		a.visit.Close()
 	}
-	a.firstFailure = cmp.Or(a.firstFailure, time.Now())
-	if time.Since(a.firstFailure) < patience {
-		return nil
+	a.failures++
+	if a.failures >= maxFailures {
+		return err
 	}
-	return err
+	select {
+	case <-ctx.Done(): // the next call returns the error
+	case <-time.After(interval):
+	}
+	return nil
 }
 
 // pause is short at first, since an idle pool starts a job within milliseconds.
@@ -117,7 +124,7 @@ func (a *allocation) announceWait(ctx context.Context) error {
 	return nil
 }
 
-// queryQueue returns why the job waits, if known. It also shows the leader that the caller lives.
+// queryQueue returns why the job waits, if known.
 func (a *allocation) queryQueue(ctx context.Context) (why string) {
 	if a.world == "" {
 		return ""
@@ -137,7 +144,11 @@ func (a *allocation) viewWorld(ctx context.Context) (*musterv1.WorldView, error)
 			return nil, err
 		}
 	}
-	view, err := a.cluster.View(ctx, &musterv1.ViewRequest{Worlds: []string{a.world}, IncludeEnded: true, Ranks: []uint32{0}})
+	return viewWithFirstNode(ctx, a.cluster, a.world)
+}
+
+func viewWithFirstNode(ctx context.Context, cluster *client.Cluster, world string) (*musterv1.WorldView, error) {
+	view, err := cluster.View(ctx, &musterv1.ViewRequest{Worlds: []string{world}, IncludeEnded: true, Ranks: []uint32{0}})
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/attend"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/render"
@@ -24,6 +25,7 @@ func Commands(c *base.Globals) []*cobra.Command {
 // A call is one run of one of Slurm's commands.
 type call struct {
 	*base.Globals
+	lease *attend.Lease // of salloc, and of a srun outside its job; may be nil
 	cmd   *cobra.Command
 	given slurm.Settings
 	args  []string

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/daemon"
@@ -88,6 +89,8 @@ func (s *session) use() (code int, _ error) {
 	var command *exec.Cmd
 	if err == nil {
 		defer os.RemoveAll(dir)
+		lock, _ := keeper.HoldDir(nil, dir, nil) // without it, systemd-tmpfiles deletes old links
+		defer lock.Close()
 		command, err = s.start(dir)
 	}
 	if err != nil {

@@ -138,6 +138,7 @@ func (s *submission) completeSpec(spec *musterv1.WorldSpec, placement slurm.Plac
 	spec.Hosts, spec.AvoidHosts = s.size.Hosts, s.size.Excluded
 	spec.On = withLabels(spec.On, placement.Labels)
 	spec.Warn = s.warn
+	spec.Lease = s.lease
 	spec.Ulimits = client.OwnUlimits()
 }
 

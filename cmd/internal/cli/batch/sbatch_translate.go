@@ -28,6 +28,8 @@ const maxName = 1024
 
 // A submission is a batch script in Muster's terms. This file fills in what needs no cluster.
 type submission struct {
+	lease *musterv1.CallerLease // only of an allocation
+
 	given  slurm.Settings
 	script slurm.Script
 	// command has the name of the script, and its arguments.

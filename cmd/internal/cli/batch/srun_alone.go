@@ -1,17 +1,22 @@
 package batch
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/slurm"
 )
 
 // runAlone is srun without a job: an allocation, and one step on all of it.
 func runAlone(k *call) error {
+	if id := os.Getenv("SLURM_JOB_ID"); id != "" && !k.given.Has("quiet") { // it may be that of a real Slurm
+		k.notef("SLURM_JOB_ID is ignored here, so this is a new job; for a step in that job, add --jobid=%.20q", id)
+	}
 	forgetEnclosingJob()
 	for _, setting := range slurm.LoneSrunVariables(os.LookupEnv) {
 		if k.given.Has(setting.Name) {
@@ -40,6 +45,9 @@ func (a *allocation) runOnlyStep() (code int, err error) {
 	revocation := a.hold.Release(a.visit.StatusOf(code))
 	if revocation != nil {
 		a.reportRevocation() // that also explains a lost step
+		if errors.Is(err, batchnode.ErrLost) {
+			a.notef("error: the last output of the tasks may be missing")
+		}
 		return code, nil
 	}
 	return code, err

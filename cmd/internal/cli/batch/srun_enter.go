@@ -2,14 +2,13 @@ package batch
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/cli/attend"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -25,6 +24,11 @@ func (k *call) runFromOutside(id string) error {
 		if err != nil {
 			return fmt.Errorf("%w %.80s: %w", errNoAllocation, id, err)
 		}
+		k.lease, err = attend.Take(k.Globals, k.cmd, cluster)
+		if err != nil {
+			return fmt.Errorf("%w %s: %w", errNoStep, id, err)
+		}
+		defer k.lease.Close()
 		visit, err := k.enter(ctx, cluster, row.worlds[0].World)
 		if err != nil {
 			return fmt.Errorf("%w %s: %w", errNoStep, id, err)
@@ -79,7 +83,7 @@ func findRunning(ctx context.Context, cluster *client.Cluster, text string) (*jo
 // caller has as many execs as it may. ctx bounds only that.
 func (k *call) enter(ctx context.Context, cluster *client.Cluster, world string) (*batchnode.Visit, error) {
 	const firstPause, maxPause = 2 * time.Millisecond, time.Second
-	start := &musterv1.ExecStart{World: world, Command: [][]byte{[]byte(batchnode.VisitCommand)}}
+	start := &musterv1.ExecStart{World: world, Command: [][]byte{[]byte(batchnode.VisitCommand)}, Lease: k.lease.ID()}
 	mayNote := !k.given.Has("quiet")
 	began := time.Now()
 	for {
@@ -87,7 +91,7 @@ func (k *call) enter(ctx context.Context, cluster *client.Cluster, world string)
 		running, err := cluster.Exec(requestCtx, start)
 		cancel()
 		if err == nil {
-			return batchnode.BeginVisit(ctx, &execTunnel{exec: running, world: world})
+			return batchnode.BeginVisit(ctx, &execTunnel{exec: running, cluster: cluster, start: start})
 		}
 		refusal := client.RefusalOf(err)
 		// The refusals about a rank differ only in their texts.
@@ -133,60 +137,4 @@ func variablesToBring(env []string, export string) (brought []string) {
 		}
 	}
 	return brought
-}
-
-// execTunnel is a batchnode.Tunnel.
-type execTunnel struct {
-	exec   *client.Exec
-	world  string
-	unread []byte
-
-	mu  sync.Mutex
-	err error
-}
-
-func (t *execTunnel) Read(p []byte) (int, error) {
-	for len(t.unread) == 0 {
-		_, frame, err := t.exec.Next(context.Background()) // Close ends it
-		if exit := frame.GetExit(); exit != nil {
-			err = t.explain(exit)
-		}
-		if err != nil {
-			t.mu.Lock()
-			t.err = err
-			t.mu.Unlock()
-			return 0, err
-		}
-		t.unread = frame.GetStdout()
-	}
-	n := copy(p, t.unread)
-	t.unread = t.unread[n:]
-	return n, nil
-}
-
-func (t *execTunnel) explain(exit *musterv1.ExecExit) error {
-	switch {
-	case exit.Aborted:
-		return errors.New(exit.Failure)
-	case exit.Code != 0: // the agent has taken the visit for a program
-		return fmt.Errorf("the agent of its host is too old for steps from outside: upgrade it, or use 'muster exec %s'", t.world)
-	}
-	return fmt.Errorf("the job has ended or lost its first node; see 'muster explain %s'", t.world)
-}
-
-// Write leaves errors to Read, which first returns the output that has arrived.
-func (t *execTunnel) Write(p []byte) (int, error) {
-	_, _ = t.exec.Write(p)
-	return len(p), nil
-}
-
-func (t *execTunnel) Close() error {
-	t.exec.Close()
-	return nil
-}
-
-func (t *execTunnel) Err() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.err
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -24,6 +25,7 @@ import (
 )
 
 type execFlags struct {
+	keyboard   *Keyboard // only for `muster shell`
 	start      *musterv1.ExecStart
 	stdin, tty bool
 }
@@ -138,8 +140,8 @@ func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *clie
 
 // AttachTerminal connects this process's terminal to a remote command that was started with a
 // terminal. It returns nil if the command succeeds.
-func AttachTerminal(ctx context.Context, cmd *cobra.Command, start *musterv1.ExecStart, running *client.Exec) error {
-	return (&execFlags{start: start, stdin: true, tty: true}).attach(ctx, cmd, running)
+func AttachTerminal(ctx context.Context, cmd *cobra.Command, start *musterv1.ExecStart, running *client.Exec, keys *Keyboard) error {
+	return (&execFlags{start: start, stdin: true, tty: true, keyboard: keys}).attach(ctx, cmd, running)
 }
 
 // attach connects standard input, output and error to a running command. It returns nil if the
@@ -159,7 +161,9 @@ func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *cli
 		stopResizing := terminal.FollowSize(f.start.Terminal.Size, running.Resize, out, in)
 		defer stopResizing()
 	}
-	if !f.start.All {
+	if f.keyboard != nil {
+		f.keyboard.connect(in, running)
+	} else if !f.start.All {
 		go f.sendInput(running, in) // A read cannot be canceled, so this may last until the process exits.
 	}
 	if !f.tty && !terminal.IsTerminal(out) && terminal.IsTerminal(errs) { // Warn only a person, not a script.
@@ -199,15 +203,47 @@ func (f *execFlags) sendInput(running *client.Exec, in io.Reader) {
 	}
 }
 
+// A Keyboard passes input on to the latest of several commands. A read cannot be canceled, so a
+// reader for each would lose a keystroke. The zero value is ready.
+type Keyboard struct{ to atomic.Pointer[client.Exec] }
+
+func (k *Keyboard) connect(in io.Reader, running *client.Exec) {
+	earlier := k.to.Swap(running)
+	if earlier != nil {
+		return
+	}
+	signal.Ignore(syscall.SIGTTIN) // as in sendInput
+	go func() {
+		_, _ = io.Copy(k, in)
+		_ = k.to.Load().CloseInput()
+	}()
+}
+
+// Write drops what is typed between two commands.
+func (k *Keyboard) Write(p []byte) (int, error) {
+	_, _ = k.to.Load().Write(p)
+	return len(p), nil
+}
+
+// An AbortedError is the end of a command that was refused, or has lost its rank or its host.
+type AbortedError struct {
+	error
+	HadOutput bool
+}
+
 // printOneRank prints the output of a command until it exits, and returns nil if it succeeded.
 func printOneRank(ctx context.Context, running *client.Exec, world string, out, errs io.Writer) error {
-	for {
+	for hadOutput := false; ; hadOutput = true {
 		rank, frame, err := running.Next(ctx)
 		switch exit := frame.GetExit(); {
 		case err != nil:
 			return lostExecError(ctx, err)
 		case exit.GetFailure() != "":
-			return base.WithCode(execCode(exit), fmt.Errorf("exec: rank %d of job %s: %s", rank, world, render.OneLine(exit.GetFailure())))
+			err = fmt.Errorf("exec: rank %d of job %s: %s", rank, world, render.OneLine(exit.GetFailure()))
+			if exit.Aborted {
+				err = AbortedError{err, hadOutput}
+			}
+			return base.WithCode(execCode(exit), err)
 		case exit != nil && execCode(exit) != base.ExitDone:
 			return base.SilentExit(execCode(exit))
 		case exit != nil:

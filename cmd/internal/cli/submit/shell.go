@@ -81,7 +81,7 @@ func shellRequest(f *specflags.Submit, cmd *cobra.Command, args []string) (*must
 	case strings.Contains(cmd.Flag("procs").Value.String(), ":"):
 		return nil, parse.Usagef("--procs: a shell cannot change its size; give one number")
 	}
-	// The label makes the leader stop the waiting job if this process ceases to query the queue.
+	// Without a lease, the label makes the leader stop the waiting job when this process is gone.
 	if err := flags.Parse([]string{"--needs", featureExec, "--label", fsm.AttendedLabel + "=shell", "--"}); err != nil {
 		return nil, err
 	}
@@ -105,6 +105,9 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 	req.Spec.Environment, err = sendableEnvironment(s.c, f, s.cmd, s.cluster, req.Spec.Environment)
 	if err != nil {
 		return err
+	}
+	if s.lease != nil {
+		req.Spec.Lease = &musterv1.CallerLease{Id: s.lease.ID()}
 	}
 	askForLinks(req.Spec.Exec)
 	setPlaceholder(req.Spec) // the ranks only hold the resources, and the shell runs beside rank 0

@@ -10,6 +10,9 @@ import (
 // The shell is an exec beside rank 0, whose program only holds the room. A FIFO in the directory of
 // the run ties them together: the shell's parent is its one lasting writer, and the rank reads it
 // to its end. So the job ends on its host, whatever happens to the caller.
+//
+// If the caller holds a lease, the leader does that instead. The rank then ends only after a shell
+// has exited, so the caller can replace a shell that has died with the agent.
 
 // makeFIFO creates the FIFO, and inserts its path as $1. Both scripts begin with it, since either
 // may run first. MUSTER_PREEMPTED is the only variable that shows an exec the run's directory.
@@ -18,12 +21,24 @@ set -- "${MUSTER_PREEMPTED%/*}/shell" "$@"
 command -p mkfifo -m 600 "$1" 2>/dev/null
 `
 
+// onlyRank0 puts all other ranks to sleep.
+const onlyRank0 = `PATH=/usr/bin:/bin:$PATH
+[ "${MUSTER_RANK:-$RANK}" = 0 ] || exec sleep 2147483647
+`
+
+// leasedScript replaces placeholderScript in a job with a lease. It also opens the FIFO for
+// writing, so it never reads an end.
+const leasedScript = onlyRank0 + makeFIFO + `[ -p "$1" ] || { echo "cannot create $1"; exit 1; }
+exec <>"$1"
+while read -r line && [ "$line" != exited ]; do
+	parent=$line
+	trap 'kill -HUP "$parent" 2>/dev/null; sleep 1; exit 143' TERM
+done`
+
 // placeholderScript is the program of the ranks. If no shell comes, a background process opens and
 // closes the FIFO after 60 s, which ends the wait. The pauses of 1 s let a shell save its history,
 // before the end of the rank kills it.
-const placeholderScript = `PATH=/usr/bin:/bin:$PATH
-[ "${MUSTER_RANK:-$RANK}" = 0 ] || exec sleep 2147483647
-` + makeFIFO + `{ sleep 60; : >"$1"; } &
+const placeholderScript = onlyRank0 + makeFIFO + `{ sleep 60; : >"$1"; } &
 exec <"$1"
 read -r parent || { echo "its caller has not come"; exit; }
 trap 'kill -HUP "$parent"; sleep 1; exit 143' TERM
@@ -64,6 +79,9 @@ func lacksTools(world *musterv1.WorldView) bool {
 // ": muster shell", by which people recognize it in a list of jobs.
 func setPlaceholder(spec *musterv1.WorldSpec) {
 	script := placeholderScript
+	if spec.Lease != nil {
+		script = leasedScript
+	}
 	if spec.Exec.Image != nil {
 		script = checkTools + script
 	}

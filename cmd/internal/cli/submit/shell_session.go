@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/attend"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/inspect"
 	"muster/cmd/internal/cli/specflags"
@@ -43,6 +44,8 @@ type shell struct {
 	c          *base.Globals
 	cmd        *cobra.Command
 	cluster    *client.Cluster
+	lease      *attend.Lease // nil in an older cluster
+	keyboard   inspect.Keyboard
 	name       string
 	generation uint64
 	// attempt and order identify the run of rank 0 beside which the shell has started.
@@ -50,25 +53,41 @@ type shell struct {
 	order   uint64
 }
 
-func (s *shell) run(f *specflags.Submit, req *musterv1.UpsertWorldRequest) error {
+func (s *shell) run(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (err error) {
 	ctx, cancel := signal.NotifyContext(s.cmd.Context(), syscall.SIGHUP) // the window was closed
 	defer cancel()
 	s.cmd.SetContext(ctx)
+	s.lease, err = attend.Take(s.c, s.cmd, s.cluster)
+	if err != nil {
+		return err
+	}
+	defer s.lease.Close()
 	if err := s.create(f, req); err != nil {
 		return err
 	}
 	defer s.stop()
-	err := s.attend(ctx)
+	err = s.attend(ctx)
+	for s.mayReplaceShell(ctx, err) {
+		fmt.Fprintf(s.cmd.ErrOrStderr(), "\nmuster: the shell has ended with the agent of its host; opening a new one in %s\n", s.name)
+		err = s.attend(ctx)
+	}
 	if ctx.Err() != nil && daemon.SignalOf(ctx) == 0 { // SignalOf does not report the SIGHUP caught above
 		return base.SilentExit(daemon.SignalExit + int(syscall.SIGHUP))
 	}
 	return err
 }
 
+// mayReplaceShell reports whether a shell that ran was lost, while its job goes on.
+func (s *shell) mayReplaceShell(ctx context.Context, err error) bool {
+	aborted, isAborted := errors.AsType[inspect.AbortedError](err)
+	return isAborted && aborted.HadOutput && s.lease != nil && ctx.Err() == nil
+}
+
 // attend waits for the job, and connects the terminal until the shell has ended.
 func (s *shell) attend(ctx context.Context) error {
 	start := &musterv1.ExecStart{
 		World:    s.name,
+		Lease:    s.lease.ID(),
 		Command:  [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(linksScript() + enterScript), []byte("muster"), []byte(os.Getenv("SHELL"))},
 		Terminal: &musterv1.ExecTerminal{Term: strings.ToValidUTF8(os.Getenv("TERM"), "")},
 	}
@@ -79,7 +98,7 @@ func (s *shell) attend(ctx context.Context) error {
 	warnCtx, stopWarnings := context.WithCancel(ctx)
 	var warner sync.WaitGroup
 	warner.Go(func() { s.warnOfEnds(warnCtx) })
-	err = inspect.AttachTerminal(ctx, s.cmd, start, running)
+	err = inspect.AttachTerminal(ctx, s.cmd, start, running, &s.keyboard)
 	stopWarnings()
 	warner.Wait()
 	running.Close()
@@ -154,7 +173,7 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 }
 
 // explainer returns a function that prints why the job waits, when the reason changes. Its queries
-// also keep the job alive: the leader stops a waiting shell whose owner ceases to query the queue.
+// also keep a job without a lease alive.
 func (s *shell) explainer(ctx context.Context) func(*musterv1.WorldView) {
 	var shown string
 	var shownAt time.Time

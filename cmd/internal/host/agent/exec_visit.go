@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -66,9 +67,20 @@ func (a *Agent) visit(ctx context.Context, one *run, c *client.Command) *musterv
 	defer context.AfterFunc(ctx, func() { _ = streams.stdout.SetDeadline(time.Now()) })()
 	streams.relay(c)
 	streams.copying.Wait()
+	notice := noticeOfVisit(c, batchnode.AgentAddress{})
+	notice.ExecHasEnded = errors.Is(context.Cause(ctx), client.ErrExecEnded)
+	if notice.ExecHasEnded && notice.Guest.Lease != "" && one != nil { // else the head would await its return
+		one.program.Tell(notice.Line())
+	}
 	exit := &musterv1.ExecExit{}
 	c.Finish(exit) // before the socket closes, since a reload may still pass it on
 	return exit
+}
+
+func noticeOfVisit(c *client.Command, address batchnode.AgentAddress) batchnode.Notice {
+	claim := c.Order.GetClaim()
+	guest := batchnode.Guest{Owner: claim.GetOwner().GetName(), Lease: hex.EncodeToString(claim.GetLease())}
+	return batchnode.Notice{Visitor: &address, Guest: guest, Exec: hex.EncodeToString(claim.GetKey())}
 }
 
 // openVisit connects to the head, or takes the socket over from the agent before this one.
@@ -79,7 +91,7 @@ func (a *Agent) openVisit(ctx context.Context, one *run, c *client.Command) (*co
 	if err := a.checkVisit(one); err != nil {
 		return nil, err
 	}
-	socket, err := a.awaitHead(ctx, one) // not within a Step, which would hold up a reload
+	socket, err := a.awaitHead(ctx, one, c) // not within a Step, which would hold up a reload
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +120,7 @@ func (a *Agent) checkVisit(one *run) error {
 }
 
 // awaitHead asks the node of a run to connect, and returns that socket.
-func (a *Agent) awaitHead(ctx context.Context, one *run) (*os.File, error) {
+func (a *Agent) awaitHead(ctx context.Context, one *run, c *client.Command) (*os.File, error) {
 	address := batchnode.AgentAddress{Socket: "@muster-visit-" + rand.Text(), PID: os.Getpid(), User: uint32(os.Geteuid())}
 	listener, err := a.machine.ListenUnix(address.Socket)
 	if err != nil {
@@ -123,7 +135,7 @@ func (a *Agent) awaitHead(ctx context.Context, one *run) (*os.File, error) {
 		}
 		_ = listener.Close()
 	}()
-	one.program.Tell(batchnode.Notice{Visitor: &address}.Line())
+	one.program.Tell(noticeOfVisit(c, address).Line())
 	for {
 		conn, err := listener.AcceptUnix()
 		if err != nil {
@@ -134,6 +146,7 @@ func (a *Agent) awaitHead(ctx context.Context, one *run) (*os.File, error) {
 			_ = conn.Close()
 			continue
 		}
+		_ = conn.SetWriteBuffer(batchnode.SocketBuffer) // the default is rarely larger
 		socket, err := conn.File()
 		_ = conn.Close()
 		return socket, err

@@ -73,6 +73,7 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 		Lost:      hostFault && !succeeded,
 		Ordered:   status.Ordered,
 		Cancelled: status.Cancelled,
+		ByCaller:  status.ByCaller,
 		Usage:     exitUsage(status.Usage),
 	})
 }

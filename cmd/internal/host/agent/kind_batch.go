@@ -94,7 +94,8 @@ func (batchKind) orderSuspects(pids []int) []int {
 // code 7". It skips the codes 126 and 127, where a Failure would mean that no program has run.
 func (batchKind) exit(status keeper.Status) keeper.Status {
 	meansUnstarted := status.Code == keeper.CodeCannotRun || status.Code == keeper.CodeNotFound
-	if status.Failure == "" && status.Code != 0 && !meansUnstarted {
+	hasOwnText := status.Code != 0 || status.ByCaller
+	if status.Failure == "" && hasOwnText && !meansUnstarted {
 		status.Failure = status.Error
 		status.Error = ""
 	}

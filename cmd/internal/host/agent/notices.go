@@ -15,7 +15,8 @@ import (
 const warnedFile = "warned"
 
 // NoticeRank warns a program of its time limit, or shows it whether it is being preempted. It
-// tells a batch node that its job hangs. It implements client.NoticeHandler.
+// tells a batch node that its job hangs, and which GPUs are out. It implements
+// client.NoticeHandler.
 func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 	one := a.run(rank.Number)
 	if one == nil {
@@ -28,6 +29,7 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 		one.toldHang = notice.Hang
 		tellNode(one, batchnode.Notice{Hang: notice.Hang})
 	}
+	tellOfGPUsOut(one, notice.GPUsOut)
 	a.monitor.mu.Lock()
 	defer a.monitor.mu.Unlock()
 	if one.progress.ended {
@@ -39,6 +41,15 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 	}
 	if err := showPreemption(a.machine, rankenv.PreemptedPath(one.progress.path), notice); err != nil {
 		a.logOf(rank).Warn("rank cannot be told whether it is preempted", "error", err)
+	}
+}
+
+// tellOfGPUsOut passes on a change. An earlier agent may have told the node anything.
+func tellOfGPUsOut(one *run, out uint64) {
+	isKnown := one.toldGPUsOut != nil && *one.toldGPUsOut == out
+	if !isKnown && isBatchNode(one.rank.Order) && len(one.rank.Order.GetDevices()) > 0 {
+		one.toldGPUsOut = &out
+		one.program.Tell(batchnode.Notice{GPUsOut: new(batchnode.GPUSet(out))}.Line())
 	}
 }
 

@@ -17,22 +17,23 @@ import (
 
 // run is a program that has not ended.
 type run struct {
-	of       machine.Generation
-	rank     *client.Rank
-	program  machine.Program
-	log      hclog.Logger
-	user     *machine.User // nil for the agent's user
-	progress progress      // guarded by monitor.mu
-	duty     duty          // of a batch node; guarded by monitor.mu
-	warned   uint64        // the last warning that it got; only NoticeRank uses it
-	toldHang string        // the last hang that its node was told of; likewise
-	peak     atomic.Uint64 // the most memory in a sample
-	samples  int           // only followUsage uses it
-	gpus     gpuWatch      // all GPUs that it sees; only followUsage uses it
-	ownGPUs  gpuWatch      // its share of those GPUs, for its time series; only followUsage uses it
-	grace    time.Duration // the time that the world allows between the stop signal and SIGKILL
-	done     chan struct{} // closed when it has ended, and the client knows how
-	standby  *standby      // its parked process; nil without Exec.Standby
+	of          machine.Generation
+	rank        *client.Rank
+	program     machine.Program
+	log         hclog.Logger
+	user        *machine.User // nil for the agent's user
+	progress    progress      // guarded by monitor.mu
+	duty        duty          // of a batch node; guarded by monitor.mu
+	warned      uint64        // the last warning that it got; only NoticeRank uses it
+	toldHang    string        // the last hang that its node was told of; likewise
+	toldGPUsOut *uint64       // see tellOfGPUsOut
+	peak        atomic.Uint64 // the most memory in a sample
+	samples     int           // only followUsage uses it
+	gpus        gpuWatch      // all GPUs that it sees; only followUsage uses it
+	ownGPUs     gpuWatch      // its share of those GPUs, for its time series; only followUsage uses it
+	grace       time.Duration // the time that the world allows between the stop signal and SIGKILL
+	done        chan struct{} // closed when it has ended, and the client knows how
+	standby     *standby      // its parked process; nil without Exec.Standby
 
 	collectives machine.Collectives // nil unless its world is watched
 }

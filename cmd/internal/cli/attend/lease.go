@@ -1,0 +1,110 @@
+package attend
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	// minCallInterval spaces calls that are refused, or break at once.
+	minCallInterval = 500 * time.Millisecond
+	// quietOutage is how long the caller waits for a leader in silence.
+	quietOutage = 15 * time.Second
+	// donePatience is how long a caller that is done waits for the leader to hear of that.
+	donePatience = 2 * time.Second
+)
+
+// A Lease lasts until Close, or the death of this process. It is nil if the cluster grants none.
+// Jobs and steps then end with their connections.
+type Lease struct {
+	cluster *client.Cluster
+	id      []byte
+	hangUp  context.CancelFunc
+	dismiss func() // the companion
+}
+
+// Take begins to hold a new lease. It fails only if no leader answers within --timeout.
+func Take(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) (*Lease, error) {
+	held, hangUp := context.WithCancelCause(context.WithoutCancel(cmd.Context()))
+	l := &Lease{cluster: cluster, id: make([]byte, 16), hangUp: func() { hangUp(nil) }}
+	rand.Read(l.id)
+	patient, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	defer context.AfterFunc(patient, func() { hangUp(context.Cause(patient)) })()
+	first := make(chan error, 2)
+	go func() {
+		first <- cluster.Attend(held, &musterv1.AttendRequest{Lease: l.id}, func() { first <- nil })
+		l.hold(held, func(text string) { note(cmd, text) })
+	}()
+	err := <-first
+	if err == nil {
+		l.dismiss = startCompanion(c, l.id)
+		return l, nil
+	}
+	l.hangUp()
+	if patient.Err() != nil {
+		return nil, err
+	}
+	return nil, nil // if the caller lacks a right, its next request says which
+}
+
+// hold calls each leader until ctx ends. It tells of long outages.
+func (l *Lease) hold(ctx context.Context, tell func(string)) {
+	for ctx.Err() == nil {
+		next := time.After(minCallInterval)
+		outage := time.AfterFunc(quietOutage, func() {
+			tell("waiting for the servers; the job goes on if they are down, but ends after a minute if only this machine is cut off")
+		})
+		_ = l.cluster.Attend(ctx, &musterv1.AttendRequest{Lease: l.id}, func() { // the job or the exec shows a lasting refusal
+			wasQuiet := outage.Stop()
+			if !wasQuiet {
+				tell("the servers answer again")
+			}
+		})
+		outage.Stop()
+		select {
+		case <-next:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func note(cmd *cobra.Command, text string) {
+	if terminal.IsTerminal(cmd.ErrOrStderr()) {
+		text += "\r" // it may be raw
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", cmd.Name(), text)
+}
+
+// ID returns the value for ExecStart.Lease.
+func (l *Lease) ID() []byte {
+	if l == nil {
+		return nil
+	}
+	return l.id
+}
+
+// Close tells the leader that the caller is done, so that its job can end with its own status.
+func (l *Lease) Close() {
+	if l != nil {
+		l.dismiss()
+		l.end(musterv1.AttendRequest_END_DONE, donePatience)
+	}
+}
+
+// end needs no answer, since the lease also runs out.
+func (l *Lease) end(why musterv1.AttendRequest_End, patience time.Duration) {
+	defer l.hangUp()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	_ = l.cluster.Attend(ctx, &musterv1.AttendRequest{Lease: l.id, End: why}, func() {})
+}

@@ -1,0 +1,54 @@
+package server
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/form"
+	"muster/transport/rpcstatus"
+)
+
+// Attend holds the lease of a caller while the call lasts. The pings of gRPC find a dead one.
+func (v *jobService) Attend(q *musterv1.AttendRequest, stream grpc.ServerStreamingServer[musterv1.AttendResponse]) error {
+	s := v.s
+	if err := form.Check(q); err != nil {
+		return err
+	}
+	ctx, end := context.WithCancelCause(stream.Context())
+	defer end(nil)
+	term := s.cfg.System.TermContext()
+	owner, hasLeases := "", false
+	_, err := s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { owner, hasLeases = r.Owner(), st.HasLeases() })
+	if err != nil {
+		return s.execError(err)
+	}
+	if !hasLeases {
+		return rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED, "a lease requires rules of version 6; see 'muster cluster upgrade-check'")
+	}
+	defer s.untilTermEnds(term, func() { end(errNotLeading) })()
+	leave, err := s.cfg.System.Attend(owner, q)
+	if err != nil {
+		return s.execError(errNotLeading)
+	}
+	err = stream.Send(&musterv1.AttendResponse{})
+	if err == nil && q.End == musterv1.AttendRequest_END_UNSPECIFIED {
+		<-ctx.Done()
+		err = s.execError(context.Cause(ctx))
+	}
+	mayCallAgain := rpcstatus.Refusal(err) != nil && rpcstatus.Transient(err)
+	leave(!mayCallAgain && !connOf(ctx).wasCutOff())
+	return err
+}
+
+// hasLostCaller reports whether a command has a lease that has ended.
+func (s *Server) hasLostCaller(claim *musterv1.ExecClaim) bool {
+	if len(claim.GetLease()) == 0 {
+		return false
+	}
+	var rights fsm.Rights
+	s.local(func(st *fsm.State) { rights, _ = st.RightsOf(claim.GetOwner()) })
+	return s.cfg.System.CallerHasGone(rights.Owner(), claim.Lease)
+}
