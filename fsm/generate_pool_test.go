@@ -92,7 +92,7 @@ func (g *generator) work(p *musterv1.ProcView) *musterv1.Answer {
 	case n < 1:
 		return exited(p.Proc, a.Order, g.exit())
 	case n < 3:
-		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 1, Cancelled: n == 2})
+		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 1, Cancelled: n == 2, ByCaller: a.Order%2 == 0})
 	case n < 30:
 		report := g.progress(&musterv1.HeldRank{Proc: p.Proc, Order: a.Order})
 		report.GetProgress().Ranks[0].Stall = nil

@@ -16,6 +16,7 @@ const allocationPrelude = `
 id() { squeue -h -t all -n $1 -o %i; }
 ended() { muster wait $(id $1) >/dev/null 2>&1; sacct -nXP -j $(id $1) -o State,ExitCode | sed 's/ by [0-9]*//'; }
 await() { until grep -qs "$1" $2; do sleep 0.05; done; }
+why() { muster explain $(id $1) | grep -m1 why: | grep -o "$2"; }
 said() { sed -E 's/(allocation|job) [0-9]+/\1 N/' said; }
 `
 
@@ -101,6 +102,28 @@ printenv
 printenv
 0: marked`},
 
+	"the cause lies with a task or with the caller": {`
+srun -J second -N2 sh -c '[ $SLURM_NODEID = 0 ] || kill -SEGV $$'; ended second; why second 'rank . on'
+salloc -J local false; ended local; why local 'the command on.*'
+srun -J hangup sh -c 'echo runs; exec sleep 600' >hangup & await runs hangup; kill -TERM $!; ended hangup; why hangup 'its caller.*'`, `
+FAILED|0:11
+rank 1 on
+FAILED|1:0
+the command on its caller's machine exited with code 1
+FAILED|0:9
+its caller got SIGTERM, and has killed the tasks`},
+
+	"a job ends with its killed caller": {`
+srun -J running sh -c 'echo runs; exec sleep 600' >running & await runs running; running=$!
+srun -J waiting --dependency afterany:$(id running) true 2>waiting & await queued waiting
+kill -KILL $!; ended waiting; kill -KILL $running; ended running | cut -d'|' -f1; why running 'its caller has gone'`, `
+CANCELLED|0:0
+CANCELLED
+its caller has gone`},
+
+	"salloc locks its links against systemd-tmpfiles": {`
+salloc sh -c 'grep -c "FLOCK.* $PPID .*:$(stat -c %i ${PATH%%:*}/..) " /proc/locks'`, `1`},
+
 	"srun --test-only starts nothing": {`
 srun --test-only -J tested touch ran 2>&1; echo $?; id tested; ls`, `
 srun: the job is valid, and would run 1 tasks on 1 nodes
@@ -116,6 +139,7 @@ ls`, `
 0: in bash 0 2 sub
 1: in bash 0 2 sub
 2: in bash 1 2 sub
+srun: SLURM_JOB_ID is ignored here, so this is a new job; for a step in that job, add --jobid="1"
 130
 FAILED|2:0
 137
@@ -130,7 +154,7 @@ func TestAllocations(t *testing.T) {
 	pool.joined(pool.addHost(t, "closed", "--no-exec").Program)
 	require.Contains(t, pool.user(t).sh("! srun true 2>&1"), "all hosts have --no-exec")
 	// The cases run side by side, and expect not to wait. By default a host has only a slot per GPU,
-	// and keeps half of its processors for jobs with GPUs.
+	// and keeps some of its processors for jobs with GPUs.
 	roomy := []string{"--slots=64", "--cpus=128"}
 	pool.joined(pool.addHost(t, batchHostPrefix+"1", roomy...).Program, pool.addHost(t, batchHostPrefix+"2", roomy...).Program)
 	subtests := pool.sideBySide(t)
@@ -179,7 +203,6 @@ func TestAllocations_OutlastAKilledLeader(t *testing.T) {
 	}
 }
 
-// A minute is both how long the queue keeps a job without its caller, and how long its nodes wait.
 func TestAllocations_NeedTheirCallerOnlyOnce(t *testing.T) {
 	need.Long(t, "test-long")
 	t.Parallel()

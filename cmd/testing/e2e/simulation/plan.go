@@ -39,6 +39,8 @@ const (
 	gpuPlan    variant = "gpus"
 	pullPlan   variant = "pulls"
 	batchPlan  variant = "batch"
+
+	allocationPlan variant = "allocations"
 )
 
 // plan is one run. The seed also decides the setup, the workload and the order of goroutines.

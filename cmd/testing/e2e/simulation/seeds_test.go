@@ -123,6 +123,7 @@ func plansOf(seed uint64, having string) (plans []plan) {
 	offer(newGPUPlan(seed), seed%4 == 2)
 	offer(newPullPlan(seed), seed%50 == 11)
 	offer(newBatchPlan(seed), seed%4 == 0)
+	offer(newAllocationPlan(seed), seed%8 == 7)
 	usual := newPlan(seed)
 	hasFault := slices.ContainsFunc(usual.Faults, func(f fault) bool { return strings.Contains(f.Kind, having) })
 	if hasFault || variant(having) == usualPlan {
