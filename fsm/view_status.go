@@ -156,6 +156,27 @@ func (s *State) Holder(j *musterv1.JoinRequest) *musterv1.ProcRef {
 	return s.holder(id.Worker(j.GetWorld(), j.GetRank())).ref()
 }
 
+// Predecessor is a living host that a join would replace, since it has the same name and key.
+type Predecessor struct {
+	Proc    *musterv1.ProcRef
+	Address string
+	// LastReportNs is the cluster time of its last report. If its agent runs and reaches the leader,
+	// it reports again by OverdueNs, which is within its lease.
+	LastReportNs, OverdueNs int64
+}
+
+// PredecessorOf returns nil if the join of a host has no Predecessor, or is a retry.
+func (s *State) PredecessorOf(j *musterv1.JoinRequest) *Predecessor {
+	h := s.pool.byName[j.GetMachine()]
+	rec := s.hostRecord(h)
+	if rec == nil || !rec.isAlive() || rec.key() != j.Key || rec.joinedWith(j.Nonce) {
+		return nil
+	}
+	lastNs, graceNs := s.lastReport.at(h.slot), s.core.Settings.GetGraceNs()
+	silenceNs := min(2*rec.timeouts.GetReportIntervalNs()+graceNs, rec.timeouts.GetLeaseNs()-graceNs)
+	return &Predecessor{Proc: rec.ref(), Address: rec.address(), LastReportNs: lastNs, OverdueNs: lastNs + silenceNs}
+}
+
 // LastReportNs returns the cluster clock at the last report of the present member of a seat; 0 for
 // a vacant seat and for Detached members.
 func (s *State) LastReportNs(p *musterv1.ProcRef) int64 {

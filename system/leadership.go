@@ -68,6 +68,7 @@ type leadership struct {
 	collector *collector
 	notifier  *webhook.Notifier
 	absent    *absentees
+	clones    clonedHosts
 	attended  attendance
 	leases    *leases.Table
 	returns   returns

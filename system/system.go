@@ -171,11 +171,18 @@ func (s *System) Propose(ctx context.Context, c *musterv1.Command) (*musterv1.Ou
 }
 
 // Join makes the caller a member. The leader adds whether the session of the present member has
-// ended. caller is as in Command.caller.
+// ended, and refuses the clone of a host. caller is as in Command.caller.
 func (s *System) Join(ctx context.Context, j *musterv1.JoinRequest, caller *musterv1.Caller) (*musterv1.Outcome, error) {
 	l, err := s.admitted()
 	if err != nil {
 		return nil, err
+	}
+	refusal, err := l.refuseClone(ctx, j)
+	if err != nil {
+		return nil, err
+	}
+	if refusal != nil {
+		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}, nil
 	}
 	j.HolderGoneNs = l.holderGone(j)
 	return l.proposeInTurn(ctx, &musterv1.Command{Body: &musterv1.Command_Join{Join: j}, Caller: caller})

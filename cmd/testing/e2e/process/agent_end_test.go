@@ -13,8 +13,8 @@ import (
 )
 
 // TestHost_CopiedStateDirectory: a machine is a copy of another one, with the state directory of
-// its agent. Under another name its agent is refused. Under the same name it replaces the original
-// agent, which ends, since the two would otherwise take turns for ever.
+// its agent. Under another name its agent is refused. With the same name and --take-over it
+// replaces the original agent, which ends, since the two would otherwise take turns for ever.
 func TestHost_CopiedStateDirectory(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
@@ -31,7 +31,7 @@ func TestHost_CopiedStateDirectory(t *testing.T) {
 	require.Contains(t, renamed.Log(), "host machine-b has the key of host machine-a, which is alive")
 	require.True(t, first.Running())
 
-	second, _ := startHost(t, c, "machine-a", "--state-dir", copied)
+	second, _ := startHost(t, c, "machine-a", "--state-dir", copied, "--take-over")
 	require.Equal(t, 1, first.Ended())
 	require.Contains(t, first.Log(), "another agent is host machine-a now")
 	require.Contains(t, first.Log(), "--state-dir")
