@@ -104,7 +104,10 @@ func (c *conn) identify(md metadata.MD) (*musterv1.Caller, *musterv1.Refusal) {
 // the caller whose credential has ended.
 func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *musterv1.Refusal) {
 	token, _ := tlsconf.ParseToken(withoutScheme(header))
+	rejected := whyCertificateFails(from.Peer)
 	switch {
+	case rejected != "" && header == "":
+		return nil, unknownCaller("no valid credential: " + rejected)
 	case !s.cfg.Node.Accepts(from.Peer):
 		return nil, unknownCaller("this cluster speaks TLS, and the call has " + tlsconf.NoCredential)
 	case from.Plain():
@@ -151,6 +154,16 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 		s.uses.Store(caller.Name, use{time.Now(), caller.Address, token.Fingerprint})
 	}
 	return caller, nil
+}
+
+// whyCertificateFails returns why the certificate that a client has shown does not count; empty if
+// it counts, or if there is none.
+func whyCertificateFails(p tlsconf.Peer) string {
+	hasExpiredSinceHandshake := p.URI != "" && !time.Now().Before(p.NotAfter)
+	if hasExpiredSinceHandshake {
+		return "the client certificate expired at " + p.NotAfter.Format(time.RFC3339) + "; renew it"
+	}
+	return p.Rejected
 }
 
 // callerOfPass returns the run that a pass names, or nil if no secret of this node has issued it.

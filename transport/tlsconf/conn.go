@@ -65,6 +65,9 @@ type Peer struct {
 	// URI is the name in a valid certificate of the clients' own authority, and NotAfter its end.
 	URI      string
 	NotAfter time.Time
+	// Rejected is why the client's certificate is invalid, and what to do; empty if it has shown a
+	// valid one, or none.
+	Rejected string
 }
 
 // Plain reports whether the connection has no TLS.

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"time"
@@ -85,7 +86,7 @@ func (s Server) config(hello *tls.ClientHelloInfo, peer *Peer) *tls.Config {
 		// read.
 		cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, clients
 		cfg.VerifyConnection = func(state tls.ConnectionState) error {
-			peer.URI, peer.NotAfter = verifyOwn(state.PeerCertificates, clients)
+			verifyOwn(state.PeerCertificates, clients, peer)
 			return nil
 		}
 	}
@@ -106,17 +107,43 @@ func (s Server) verify(leaf *x509.Certificate, peer *Peer) error {
 	return errors.New("the certificate is not one of this cluster for " + peer.Protocol)
 }
 
-// verifyOwn returns the only URI name of a valid client certificate and its end, or zeros.
-func verifyOwn(chain []*x509.Certificate, roots *x509.CertPool) (string, time.Time) {
-	if len(chain) == 0 || len(chain[0].URIs) != 1 {
-		return "", time.Time{}
+// verifyOwn stores in peer the only URI name of a valid client certificate and its end, or why the
+// certificate is invalid. That text is logged, so it quotes no name that a stranger has chosen.
+func verifyOwn(chain []*x509.Certificate, roots *x509.CertPool, peer *Peer) {
+	if len(chain) == 0 {
+		return
 	}
 	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}
-	if _, err := chain[0].Verify(options); err != nil {
-		return "", time.Time{}
+	leaf := chain[0]
+	_, err := leaf.Verify(options)
+	switch {
+	case err != nil:
+		peer.Rejected = whyInvalid(leaf, err)
+	case len(leaf.URIs) != 1:
+		peer.Rejected = fmt.Sprintf("the client certificate has %d URI names; use one with exactly one", len(leaf.URIs))
+	default:
+		peer.URI, peer.NotAfter = leaf.URIs[0].String(), leaf.NotAfter
 	}
-	return chain[0].URIs[0].String(), chain[0].NotAfter
+}
+
+// whyInvalid describes the error of a client certificate's verification, with a remedy.
+func whyInvalid(leaf *x509.Certificate, err error) string {
+	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
+	subject := "the client certificate"
+	if isInvalid && invalid.Cert != leaf {
+		subject = "an authority of the client certificate"
+	}
+	isOutOfDate := isInvalid && invalid.Reason == x509.Expired
+	switch {
+	case isOutOfDate && time.Now().Before(invalid.Cert.NotBefore):
+		return fmt.Sprintf("%s is not valid before %s; check the clocks", subject, invalid.Cert.NotBefore.Format(time.RFC3339))
+	case isOutOfDate:
+		return fmt.Sprintf("%s expired at %s; renew it", subject, invalid.Cert.NotAfter.Format(time.RFC3339))
+	case isInvalid && invalid.Reason == x509.IncompatibleUsage:
+		return "the client certificate does not allow client authentication; use one with the key usage clientAuth"
+	}
+	return "the client certificate has no valid chain to the server's --client-ca; use one from that authority"
 }

@@ -344,6 +344,14 @@ func TestOwnCertificates(t *testing.T) {
 		require.Contains(t, alarmsOf(c.Leader()), "expires within 7 days")
 		time.Sleep(12 * time.Second)
 		require.Equal(t, unknown, Reason(call(t, conn, &musterv1.ListRequest{})))
+		for why, shown := range map[string]*tlsconftest.Pair{
+			"the client certificate expired at 2000-01-01T00:00:10Z; renew it": ci,
+			"has 0 URI names":    corp.Issue(t, time.Hour, "ci"),
+			"has no valid chain": tlsconftest.NewAuthority(t).Issue(t, time.Hour, "spiffe://corp/ci"),
+		} {
+			as := client.Config{CertFile: shown.CertFile, KeyFile: shown.KeyFile, CAFile: corp.CertFile}
+			require.ErrorContains(t, call(t, c.ConnAs(as, c.Leader()), &musterv1.ListRequest{}), why)
+		}
 
 		expired := corp.Issue(t, -time.Hour, "n1")
 		require.NoError(t, errors.Join(os.Rename(expired.CertFile, pair.CertFile), os.Rename(expired.KeyFile, pair.KeyFile)))
