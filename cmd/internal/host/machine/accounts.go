@@ -39,7 +39,7 @@ const (
 	defaultUIDMin = 1000
 	// NobodyID is the id of the user and the group without rights.
 	NobodyID = 65534
-	// From firstDynamic to 65535, ids belong to systemd's DynamicUser or stand for no user.
+	// systemd's DynamicUser takes ids from firstDynamic on, but skips those that people have.
 	firstDynamic = 61184
 )
 
@@ -166,7 +166,11 @@ func lookUpAccount(ctx context.Context, name string) (*User, error) {
 		return nil, err
 	}
 	defs, _ := smallfile.Read("/etc/login.defs")
-	if isSystemUser(u.Uid, defs) {
+	isDynamic, outage := isDynamicUser(ctx, u)
+	if outage != nil {
+		return nil, outage
+	}
+	if isDynamic || isSystemUser(u.Uid, defs) {
 		return nil, fmt.Errorf("%s is a system user (id %d), and programs run only as the users of people", name, u.Uid)
 	}
 	return u, err
@@ -206,11 +210,8 @@ func groupsOf(ctx context.Context, name string) ([]string, error) {
 func remoteAccount(ctx context.Context, name string) (*User, error) {
 	ctx, cancel := context.WithTimeout(ctx, accountTimeout)
 	defer cancel()
-	const keyNotFound = 2 // an exit code of getent
 	entry, err := queryAccounts(ctx, "getent", "passwd", "--", name)
-	exit, hasExited := errors.AsType[*exec.ExitError](err)
-	isUnknown := hasExited && exit.ExitCode() == keyNotFound
-	if errors.Is(err, exec.ErrNotFound) || isUnknown {
+	if findsNoEntry(err) {
 		return nil, fmt.Errorf("%w %s", errUnknownUser, name)
 	}
 	if err != nil {
@@ -227,6 +228,35 @@ func remoteAccount(ctx context.Context, name string) (*User, error) {
 		return nil, fmt.Errorf("look up user %s: getent has printed %d fields instead of %d", name, len(fields), count)
 	}
 	return newUser(name, fields[home], append([]string{fields[uid], fields[gid]}, groups...))
+}
+
+// findsNoEntry reports whether getent has failed because the entry, or getent itself, is missing.
+func findsNoEntry(err error) bool {
+	const keyNotFound = 2
+	return exitedWith(err, keyNotFound) || errors.Is(err, exec.ErrNotFound)
+}
+
+func exitedWith(err error, code int) bool {
+	exit, hasExited := errors.AsType[*exec.ExitError](err)
+	return hasExited && exit.ExitCode() == code
+}
+
+// isDynamicUser reports whether systemd has created u for a service.
+func isDynamicUser(ctx context.Context, u *User) (bool, error) {
+	if u.Uid < firstDynamic || u.Uid >= NobodyID {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, accountTimeout)
+	defer cancel()
+	const badArguments = 1 // a getent without -s has no NSS modules, so it finds no dynamic users
+	_, err := queryAccounts(ctx, "getent", "-s", "systemd", "passwd", "--", u.Name)
+	switch {
+	case err == nil:
+		return true, nil
+	case findsNoEntry(err), exitedWith(err, badArguments):
+		return false, nil
+	}
+	return false, fmt.Errorf("look up user %s in systemd: %w (getent: %w)", u.Name, ErrNoAnswer, cmp.Or(ctx.Err(), err))
 }
 
 // queryAccounts returns the output of a command, which gets none of the agent's credentials.
@@ -267,6 +297,6 @@ func isSystemUser(uid uint32, loginDefs string) bool {
 		}
 	}
 	const nfsNobody = 1<<32 - 2
-	isDynamic := uid >= firstDynamic && uid < 1<<16
-	return uid == 0 || uint64(uid) < uidMin || isDynamic || uid == nfsNobody
+	isNobody := uid == NobodyID || uid == 1<<16-1 || uid == nfsNobody
+	return uid == 0 || uint64(uid) < uidMin || isNobody
 }

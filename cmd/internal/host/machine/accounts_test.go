@@ -19,6 +19,8 @@ func TestAccount_OfADirectoryService(t *testing.T) {
 	for name, script := range map[string]string{
 		"getent": `case $3 in
 			remote-ann) echo remote-ann:*:70001:70000:Ann:/net/ann:/bin/sh ;;
+			passwd) case $5 in remote-service) ;; remote-unsure) exit 9 ;; *) exit 2 ;; esac ;; # -s systemd
+			remote-student|remote-service|remote-unsure) echo $3:*:62000:62000:::/bin/sh ;;
 			remote-root) echo remote-root:*:0:0:::/bin/sh ;;
 			remote-none) echo remote-none:*:4294967295:1:::/bin/sh ;;
 			remote-short) echo remote-short:70002 ;;
@@ -36,7 +38,10 @@ func TestAccount_OfADirectoryService(t *testing.T) {
 		u, err := lookUpAccount(t.Context(), "remote-ann")
 		require.NoError(t, err)
 		require.Equal(t, &User{"remote-ann", "/net/ann", syscall.Credential{Uid: 70001, Gid: 70000, Groups: []uint32{70000, 70100}}}, u)
+		_, err = lookUpAccount(t.Context(), "remote-student")
+		require.NoError(t, err, "a person in the range of dynamic users")
 		for name, want := range map[string]string{
+			"remote-service": "system user", "remote-unsure": ErrNoAnswer.Error(),
 			"root": "system user", "remote-root": "system user", "remote-none": "invalid id", "remote-short": "2 fields",
 			"remote-broken": ErrNoAnswer.Error(), "remote-other": "there is no user remote-other",
 		} {
@@ -52,7 +57,7 @@ func TestAccount_OfADirectoryService(t *testing.T) {
 
 func TestAccount_SystemUsers(t *testing.T) {
 	for defs, want := range map[string]map[uint32]bool{
-		"":                               {0: true, 999: true, 1000: false, 61184: true, NobodyID: true, 1 << 16: false, 1<<32 - 2: true},
+		"":                               {0: true, 999: true, 1000: false, 61184: false, 65535: true, NobodyID: true, 1 << 16: false, 1<<32 - 2: true},
 		"# UID_MIN 1\nUID_MIN\t\t 500\n": {499: true, 500: false},
 		"SYS_UID_MIN 100\nUID_MIN x\n":   {999: true},
 		"UID_MIN 0":                      {0: true, 1: false},
