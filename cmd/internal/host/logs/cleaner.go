@@ -25,6 +25,8 @@ import (
 // Both pause in proportion to their cost. If a scan takes 0.2 s, the next one is due after 200 s,
 // or after 20 s while the logs exceed the bound. An urgent round (CleanNow) always measures the
 // active directories, and scans if the shorter pause is over.
+//
+// A reading may be slow only because the machine has stalled, so each pause has an upper limit.
 
 const (
 	// maxRuns is the number of runs of a rank whose logs a host keeps.
@@ -37,6 +39,8 @@ const (
 	// After reading directories, the cleaner pauses for routinePause times as long as the read took.
 	// If a run has started or ended, or space is short, the factor is reasonPause.
 	reasonPause, routinePause = 100, 1000
+	// These limit the pauses after measureActive, on which the bound depends, and after a scan.
+	maxMeasurePause, maxScanPause = time.Minute, time.Hour
 	// NewestGrace is how long the world with the newest ended run keeps the last ended run of each
 	// rank beyond the bound, so that its owner can read why it has failed.
 	NewestGrace = 10 * time.Minute
@@ -67,9 +71,9 @@ type pacing struct {
 
 func pacingSince(began time.Time) pacing { return pacing{time.Now(), time.Since(began)} }
 
-// isDue reports whether the pause is over. It is a multiple of p.took, and no shorter than least.
-func (p pacing) isDue(least, multiple time.Duration) bool {
-	return time.Since(p.ended) >= max(least, multiple*p.took)
+// isDue reports whether the pause is over. It is a multiple of p.took, between least and most.
+func (p pacing) isDue(least, most, multiple time.Duration) bool {
+	return time.Since(p.ended) >= min(max(least, multiple*p.took), most)
 }
 
 // NewCleaner returns a cleaner, or nil if the output goes to no Store, as under `muster run`.
@@ -153,7 +157,7 @@ const routineRound, urgentRound = false, true
 func (c *Cleaner) tidy(ctx context.Context, urgent bool) (deleted bool) {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
-	if c.scanned.isDue(scanInterval, routinePause) {
+	if c.scanned.isDue(scanInterval, maxScanPause, routinePause) {
 		c.scan(ctx)
 	}
 	if urgent || c.isMeasureDue() {
@@ -161,7 +165,7 @@ func (c *Cleaner) tidy(ctx context.Context, urgent bool) (deleted bool) {
 	}
 	// The index may lack the logs of other agents, or have some that were deleted by hand.
 	needsSpace := urgent || !c.used.within(c.logs.bound(c.used, routineRound))
-	if needsSpace && c.scanned.isDue(0, reasonPause) {
+	if needsSpace && c.scanned.isDue(0, maxScanPause, reasonPause) {
 		c.scan(ctx)
 	}
 	bound := c.logs.bound(c.used, urgent)
@@ -172,8 +176,8 @@ func (c *Cleaner) tidy(ctx context.Context, urgent bool) (deleted bool) {
 }
 
 func (c *Cleaner) isMeasureDue() bool {
-	isDueEarly := c.tracker.isTouched() && c.measured.isDue(0, reasonPause)
-	return isDueEarly || c.measured.isDue(boundInterval, routinePause)
+	isDueEarly := c.tracker.isTouched() && c.measured.isDue(0, maxMeasurePause, reasonPause)
+	return isDueEarly || c.measured.isDue(boundInterval, maxMeasurePause, routinePause)
 }
 
 // scan measures all directories.

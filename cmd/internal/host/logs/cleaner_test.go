@@ -246,3 +246,18 @@ func TestDefaultBound(t *testing.T) {
 		require.Equal(t, c.want, defaultBound(c.used, c.free, c.total), name)
 	}
 }
+
+func TestCleaner_ResumesAfterAStall(t *testing.T) {
+	c := newCleaned(t, math.MaxInt64)
+	c.write("w", 1, 7, "text", time.Hour)
+	stalled := pacing{ended: time.Now().Add(-time.Minute), took: time.Minute}
+	c.scanned, c.measured = stalled, stalled
+	c.tidy(t.Context(), routineRound)
+	require.Len(t, c.dirs, 1)
+
+	c.write("of-another-agent", 2, 8, "text", time.Hour)
+	c.tracker.takeTouched()
+	c.scanned.ended = time.Now().Add(-time.Hour)
+	c.tidy(t.Context(), routineRound)
+	require.Len(t, c.dirs, 2)
+}
