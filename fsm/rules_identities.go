@@ -30,6 +30,8 @@ import (
 //  5. An operator revokes the identity (applyRevoke). Its hosts leave the pool at once. The record
 //     stays for 30 days or until its name is reused, so that the caller learns why it is refused.
 //
+// An expired identity also stays, but only until the table is too full for a new one.
+//
 // No two identities have the same hash or the same host, and an identity never changes its team. An
 // operator grants no team or lifetime beyond its own (permitInvite). Only an administrator decides
 // which identity gets a Unix user, and who receives the token of such an identity.
@@ -97,6 +99,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 		if !isSingleHost(rec) {
 			rec.Host = ""
 		}
+		s.makeRoomForIdentity(rec.Name, team)
 		s.putAccess(rec)
 		if grant.UnixUser == "" { // the members of a group never get a Unix user
 			s.updateGroup(rec, q)
@@ -190,16 +193,47 @@ func (s *State) checkNewCredential(name, team string, hash []byte) *musterv1.Out
 			return refuse(musterv1.Reason_REASON_ALREADY_EXISTS, "an identity has or had this credential; use another one")
 		}
 	}
-	if s.access.get(name) != nil { // the name needs no more room
-		return nil
-	}
-	total := s.access.byName.Len()
-	exceedsShare := team != "" && !WithinShare(s.access.recordsOfTeam[team]+1, total+1, maxIdentities)
-	if total >= maxIdentities || exceedsShare {
+	if !s.hasRoomForIdentity(name, team, s.identitiesToDrop(name, team)) {
 		return refuse(musterv1.Reason_REASON_FULL,
-			"there are %d identities; revoke some, or use the name of a revoked one", total)
+			"there are %d identities; revoke some, or use the name of a revoked one", s.access.byName.Len())
 	}
 	return nil
+}
+
+// hasRoomForIdentity reports whether a name fits in the table and in the share of its team, once
+// some records are dropped.
+func (s *State) hasRoomForIdentity(name, team string, dropped []*musterv1.AccessRecord) bool {
+	if s.access.get(name) != nil { // the name needs no more room
+		return true
+	}
+	total, ofTeam := s.access.byName.Len()-len(dropped), s.access.recordsOfTeam[team]
+	for _, rec := range dropped {
+		if rec.Grant.Team == team {
+			ofTeam--
+		}
+	}
+	exceedsShare := team != "" && !WithinShare(ofTeam+1, total+1, maxIdentities)
+	return total < maxIdentities && !exceedsShare
+}
+
+// identitiesToDrop returns the ended identities, if a name lacks room. It returns all of them, so
+// that the search is rare. A revoked identity keeps its retention, since an operator may still want
+// to revoke those that it has invited.
+func (s *State) identitiesToDrop(name, team string) []*musterv1.AccessRecord {
+	if !s.follows(endedIdentitiesGiveWay) || s.hasRoomForIdentity(name, team, nil) {
+		return nil
+	}
+	return slices.DeleteFunc(s.access.byName.Values(), func(rec *musterv1.AccessRecord) bool {
+		isRetained := rec.RevokedBy != "" && s.core.ClockNs <= rec.UntilNs+revokedRetention
+		return isRetained || s.isValidByClusterTime(rec)
+	})
+}
+
+// makeRoomForIdentity frees the room on which checkNewCredential has counted.
+func (s *State) makeRoomForIdentity(name, team string) {
+	for _, rec := range s.identitiesToDrop(name, team) {
+		s.dropAccess(rec)
+	}
 }
 
 // setInvitedCredential puts the credential of a request into rec. An invitation replaces only the
@@ -451,6 +485,7 @@ func (s *State) applyTake(q *musterv1.TakeRequest) *musterv1.Outcome {
 		if out != nil {
 			return out
 		}
+		s.makeRoomForIdentity(name, invited.Grant.Team)
 		s.useInvitation(invited, name, q)
 	}
 	return &musterv1.Outcome{Body: &musterv1.Outcome_Take{Take: &musterv1.TakeResponse{
