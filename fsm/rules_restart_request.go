@@ -24,6 +24,8 @@ import (
 //	                                      but no rank is spared
 //	the world is in an episode            the episode goes on unchanged      restartAll
 //	the world pauses                      the next attempt begins at once    restartAll
+//	the world waits for its start         it goes on waiting, in the same    keepWaiting
+//	                                      attempt
 //	the request asks for fresh time,      the world queues again             requeueToResume
 //	and a requeue is left
 //	the request is for all ranks, and     an episode ends all ranks, and a   restartAll
@@ -115,6 +117,10 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 		s.beginAttempt(w)
 		return s.restartAnswer(hosted)
 	}
+	if s.follows(waitingWorldsKeepAttempt) && s.hasNothingToRestart(w) {
+		s.keepWaiting(w)
+		return s.restartAnswer(hosted)
+	}
 	requeued := s.requeueToResume(w, q)
 	if requeued {
 		s.settle()
@@ -130,6 +136,23 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 	s.stopRanks([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, text)
 	s.settle()
 	return s.restartAnswer(hosted)
+}
+
+// hasNothingToRestart reports whether w waits for all its hosts or for other roles, and no rank has
+// been ordered, has joined or has ended in the present attempt.
+func (s *State) hasNothingToRestart(w *world) bool {
+	waits := w.places.Len() == 0 || w.rec.AwaitsRoles
+	hasHistory := w.joined > 0 || w.alive.all > 0 || w.rec.FirstCause != nil
+	return waits && !hasHistory && !s.mayRunAny(w, 0, Size(w.rec.Spec))
+}
+
+// keepWaiting lets w wait with its present program, which may need other hosts or another port.
+func (s *State) keepWaiting(w *world) {
+	s.setMaster(w, nil, 0)
+	s.takeBackUnsuitable(w.places.Values())
+	s.updateWaiting(w)
+	s.touch(w)
+	s.settle()
 }
 
 // restartAnswer returns the answer to a request that restarts a number of ranks.
