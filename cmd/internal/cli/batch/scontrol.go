@@ -253,7 +253,7 @@ func (k *call) updateJob(words []string) error {
 				"and for State=RESUME 'muster uncordon HOST'")
 		default:
 			return fmt.Errorf("cannot update %.80s, only the TimeLimit of a JobId; "+
-				"see 'muster world update' and 'muster job scale'", key)
+				"see 'muster world update' and 'muster job scale', or submit it again for other GPUs, CPUs or memory", key)
 		}
 	}
 	newLimit, err := parseNewLimit(limit)

@@ -48,7 +48,8 @@ func newWorldUpdate(c *base.Globals) *cobra.Command {
 		Use:   "update WORLD [-- PROGRAM ARGS…]",
 		Short: "Change the program of a world, its variables, its time limit or its priority",
 		Long: `Change the program of a world, or its variables. All ranks are asked to end, and start again on the
-same hosts. The world gets all its restarts again.
+same hosts. The world gets all its restarts again. A world that waits for hosts goes on waiting. To
+change its GPUs, CPUs or memory, submit it again.
 
 The world keeps all that you do not name: its program, its other variables, also the secret ones, and
 the values of the other flags. A stored script stays as it was submitted, and another program gets the
@@ -78,6 +79,7 @@ is refused while tasks or replicas have no world yet, since those would run as s
 	}
 	f.program.Register(cmd)
 	cmd.Flags().VisitAll(showDefaultAsUnchanged)
+	cmd.Flags().Lookup("devices").Usage = "present number of GPUs for each rank, which an update cannot change"
 	flagdef.Words(cmd, &f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
 	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "",
 		"signal that asks the new program to end, such as USR1 (default: unchanged)")
