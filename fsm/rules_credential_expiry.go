@@ -95,7 +95,7 @@ func (s *State) timeLeft(e expiring) int64 {
 func (s *State) refuseOverdue(rec *musterv1.AccessRecord) *musterv1.Refusal {
 	return unknownCaller(false,
 		"the access of %s has expired, %v ago by the leader's clock; ask an operator for a new invitation",
-		rec.Name, nanoseconds(-s.timeLeft(rec)).Round(time.Second))
+		rec.Name, s.ageText(-s.timeLeft(rec)))
 }
 
 // dateCredentials gives a date to the credentials of version 1, which have only cluster times. Each

@@ -223,7 +223,7 @@ func (s *State) nameStalledBy(w *world, verdict *musterv1.StallVerdict) {
 		return
 	}
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
-	text := w.describeStall(stalled, s.core.ClockNs)
+	text := s.describeStall(w, stalled, s.core.ClockNs)
 	s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), text))
 	if w.rec.Spec.GetHang().GetRestart() && w.rec.Stop == 0 {
 		text = fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
@@ -250,17 +250,23 @@ func (s *State) lastPhaseDeadline(w *world) (atNs int64) {
 
 // describeStall returns the rest of a sentence that begins with "rank 3 on b". It quotes the first
 // line of the stack, which is the state of the program, unless w is private.
-func (w *world) describeStall(stalled *musterv1.Stalled, nowNs int64) string {
+func (s *State) describeStall(w *world, stalled *musterv1.Stalled, nowNs int64) string {
 	p := stalled.Progress
-	duration := time.Duration(nowNs - stalled.SinceNs).Round(time.Second)
+	duration := s.ageText(nowNs - stalled.SinceNs)
 	text := fmt.Sprintf("has made no progress for %v, since step %d", duration, p.Step)
-	if p.Phase != "" {
+	if p.Phase != "" && s.mayQuotePhase(w) {
 		text += fmt.Sprintf(" (phase %s)", p.Phase)
 	}
 	if state, _, _ := strings.Cut(p.Stall.GetStack(), "\n"); state != "" && !w.isPrivate() {
 		text += ": " + state
 	}
 	return text
+}
+
+// mayQuotePhase reports whether texts may name the phase of a rank. The program chooses that name,
+// and the texts reach webhooks and the events of the whole team.
+func (s *State) mayQuotePhase(w *world) bool {
+	return !w.isPrivate() || !s.follows(privatePhasesAreNotQuoted)
 }
 
 const stallFailure = "no progress"
@@ -372,12 +378,16 @@ const phaseStart = "start"
 // describeNoStep returns the rest of a sentence that begins with "rank 3 on b". It names the limit
 // of --hang-after that applies, or that would apply.
 func (s *State) describeNoStep(w *world, p *musterv1.Progress) string {
-	duration := time.Duration(s.core.ClockNs - p.NoStepSinceNs).Round(time.Second)
+	duration := s.ageText(s.core.ClockNs - p.NoStepSinceNs)
 	text := fmt.Sprintf("has reported no step for %v, since its start", duration)
 	if p.Phase != phaseStart {
+		phase := "PHASE"
+		if s.mayQuotePhase(w) {
+			phase = p.Phase
+		}
 		return fmt.Sprintf(
 			"%s; in --hang-after, start= limits the time until its first report, and %s= its present phase",
-			text, p.Phase)
+			text, phase)
 	}
 	for _, limit := range w.rec.Spec.GetHang().GetPhases() {
 		if limit.Phase == phaseStart {

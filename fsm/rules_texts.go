@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -194,4 +195,13 @@ var signalNames = map[uint32]string{
 	1: "SIGHUP", 2: "SIGINT", 3: "SIGQUIT", 4: "SIGILL", 5: "SIGTRAP", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE",
 	9: "SIGKILL", 10: "SIGUSR1", 11: "SIGSEGV", 12: "SIGUSR2", 13: "SIGPIPE", 14: "SIGALRM", 15: "SIGTERM",
 	24: "SIGXCPU", 25: "SIGXFSZ", 31: "SIGSYS",
+}
+
+// ageText returns a duration in whole seconds, or a long one in days and hours: 1h5m3s, 401d2h.
+func (s *State) ageText(ns int64) string {
+	if ns < 2*day || !s.follows(longAgesAreInDays) {
+		return nanoseconds(ns).Round(time.Second).String()
+	}
+	hours := int64(nanoseconds(ns).Round(time.Hour) / time.Hour)
+	return fmt.Sprintf("%dd%dh", hours/24, hours%24)
 }

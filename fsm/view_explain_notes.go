@@ -140,6 +140,7 @@ func (s *State) addNotesOnWorld(r *musterv1.ExplainResponse, w *world) {
 	explainRequeues(r, w.rec)
 	s.explainWarnings(r, w)
 	s.explainWaiting(r, w)
+	s.explainManagers(r, w)
 	s.explainUnixUser(r, w)
 	s.explainSize(r, w)
 	explainPlaces(r, w)
@@ -158,7 +159,7 @@ func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
 		addNote(r, "%s", stalled.Verdict.Text)
 	} else if stalled.GetNamed() {
 		if _, rec := s.lookup(id.SeatOf(stalled.Progress.Proc)); rec != nil {
-			addNote(r, "rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, s.core.ClockNs))
+			addNote(r, "rank %d on %s %s", rec.rank, rec.machine(), s.describeStall(w, stalled, s.core.ClockNs))
 		}
 	}
 	for _, straggler := range s.stragglersOf(w) {
@@ -314,6 +315,25 @@ func (s *State) describeAwaitedRoles(w *world) string {
 		return "starts when these roles are live: " + printNames(unready)
 	}
 	return "starts when these roles have their hosts and images: " + printNames(r.heldBackPeers())
+}
+
+// explainManagers notes the living members among the first explainStep that manage the system.
+func (s *State) explainManagers(r *musterv1.ExplainResponse, w *world) {
+	var ranks []uint32
+	visited := 0
+	for rank, slot := range w.members.from(0) {
+		visited++
+		if visited > explainStep {
+			break
+		}
+		if rec := s.recs.at(slot); rec.isAlive() && rec.mode() == musterv1.Mode_MODE_MANAGING_SYSTEM {
+			ranks = append(ranks, rank)
+		}
+	}
+	if len(ranks) > 0 {
+		addNote(r, "the system is managed by %s: a manager is not counted as joined, and all worlds stop if it fails or is lost",
+			printRanks(ranks))
+	}
 }
 
 // explainUnixUser notes the hosts that w avoids because they lack its Unix user.

@@ -84,7 +84,7 @@ func (s *State) troubleOfWorld(w *world, survey *GPUSurvey) *musterv1.Trouble {
 	name := w.rec.World
 	return cmp.Or(
 		newTrouble(musterv1.Trouble_KIND_HUNG, name, s.describeHang(w, s.core.ClockNs)),
-		newTrouble(musterv1.Trouble_KIND_IDLE, name, describeIdleness(w, survey)),
+		newTrouble(musterv1.Trouble_KIND_IDLE, name, s.describeIdleness(w, survey)),
 		newTrouble(musterv1.Trouble_KIND_CRASH_LOOP, name, s.describeCrashLoop(w, w.rec.EarlierCauses)),
 		newTrouble(musterv1.Trouble_KIND_SLOW, name, s.describeSlowness(w)),
 	)
@@ -112,10 +112,10 @@ func (s *State) describeHang(w *world, atNs int64) string {
 	case stalled.Verdict != nil:
 		return stalled.Verdict.Text
 	}
-	return fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, atNs))
+	return fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), s.describeStall(w, stalled, atNs))
 }
 
-func describeIdleness(w *world, survey *GPUSurvey) string {
+func (s *State) describeIdleness(w *world, survey *GPUSurvey) string {
 	if survey == nil || w.rec.Stop != 0 || w.rec.AttemptNumber > survey.Number {
 		return ""
 	}
@@ -123,7 +123,7 @@ func describeIdleness(w *world, survey *GPUSurvey) string {
 	if group == nil || !group.isMarked || w.allocation.GPUs == 0 {
 		return ""
 	}
-	return fmt.Sprintf("its GPUs have been idle for %v", time.Duration(group.idleNs).Truncate(time.Minute))
+	return "its GPUs have been idle for " + s.ageText(int64(time.Duration(group.idleNs).Truncate(time.Minute)))
 }
 
 func (s *State) describeSlowness(w *world) string {

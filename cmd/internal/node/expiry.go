@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/server"
@@ -26,7 +27,7 @@ func (n *Node) expiryAlarms() (texts []string) {
 	var expiring []*fsm.ExpiringHosts
 	n.raft.Read(func() { expiring = n.machine.state.ExpiringHosts(expiryWarning) })
 	for _, e := range expiring[:min(len(expiring), maxExpiryAlarms)] {
-		when := fmt.Sprintf("expires in %v", e.Left.Round(time.Second))
+		when := "expires in " + render.SpanText(e.Left)
 		if e.Left <= 0 {
 			when = "has expired by the leader's clock, and its agents cannot join again"
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -16,7 +17,7 @@ func (n *Node) notifyAlarms() (texts []string) {
 	if failures := n.system.Failures(); len(failures) > 0 {
 		first := failures[0]
 		text := fmt.Sprintf("the events of %s have not been accepted for %v: %v; they are posted again until they are; check the URL of notify",
-			sourceOfEvents(first.World), time.Since(first.Since).Round(time.Second), first.Err)
+			sourceOfEvents(first.World), render.SpanText(time.Since(first.Since)), first.Err)
 		if more := len(failures) - 1; more > 0 {
 			text += fmt.Sprintf("; %d more receivers fail", more)
 		}

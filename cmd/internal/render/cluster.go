@@ -31,7 +31,7 @@ func Members(t *Buffer, status *musterv1.StatusResponse) {
 			voter = "yes"
 		}
 		if since := m.GetHealthySinceUnixMs(); since != 0 {
-			healthy = max(0, time.Since(time.UnixMilli(since))).Round(time.Second).String()
+			healthy = SpanText(max(0, time.Since(time.UnixMilli(since))))
 		}
 		rows = append(rows, []string{m.GetName(), m.GetServerId(), m.GetAddress(), role, voter, lag, healthy, m.GetVersion()})
 	}

@@ -130,6 +130,17 @@ func onFailureText(spec *musterv1.WorldSpec) string {
 	return "keep"
 }
 
+// longAge is the age from which texts count days.
+const longAge = 2 * day
+
+// SpanText returns a duration in whole seconds, or a long one in days and hours: 1h5m3s, 401d2h.
+func SpanText(d time.Duration) string {
+	if d >= longAge {
+		return RoughText(int64(d))
+	}
+	return d.Round(time.Second).String()
+}
+
 // ageText rounds a duration in nanoseconds for people.
 func ageText(ns int64) string {
 	age := time.Duration(ns)
@@ -140,6 +151,8 @@ func ageText(ns int64) string {
 		return age.Round(100 * time.Millisecond).String()
 	case age < time.Hour:
 		return age.Round(time.Second).String()
+	case age >= longAge:
+		return RoughText(ns)
 	}
 	return strings.TrimSuffix(age.Round(time.Minute).String(), "0s") // 1h5m0s becomes 1h5m.
 }

@@ -38,6 +38,7 @@ func TestAgeText(t *testing.T) {
 	for age, text := range map[time.Duration]string{
 		-time.Second: "0s", 0: "0s", 1234 * time.Millisecond: "1.2s", 75*time.Second + 300*time.Millisecond: "1m15s",
 		26*time.Hour + 90*time.Second: "26h2m", 100 * time.Millisecond: "100ms",
+		9624*time.Hour + time.Minute: "401d", 50 * time.Hour: "2d2h",
 	} {
 		require.Equal(t, text, ageText(int64(age)), age)
 	}

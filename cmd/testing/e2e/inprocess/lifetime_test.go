@@ -39,7 +39,7 @@ func TestLifetime_LeaderWithAWrongClock(t *testing.T) {
 
 		lead(wrong)
 		_, err := ann.Cluster().View(Soon(t), &musterv1.ViewRequest{})
-		require.ErrorContains(t, err, "the access of ann has expired, 8759h0m")
+		require.ErrorContains(t, err, "the access of ann has expired, 364d23h")
 		require.Contains(t, alarmsOf(c.Leader()), "the access of gpu has expired by the leader's clock")
 		time.Sleep(25 * time.Second) // more than a lease and its grace
 		c.LiveGang(t, c.Client(), "meanwhile", 1, 1, nil)
