@@ -423,6 +423,9 @@ func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 // the worlds of a job, and a job that waits for others has none yet.
 func (s *State) viewSummaryOfJob(j *job) *musterv1.JobSummary {
 	v := s.summarizeJob(j)
+	if j.isArray() && !j.hasEnded() {
+		v.TimeLimitNs = s.commonTimeLimit(j, int(v.Parts.Waiting+v.Parts.Running))
+	}
 	if j.hasEnded() || !j.awaitsOthers() {
 		return v
 	}

@@ -52,7 +52,7 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 }
 
 // readLimitOfNewTasks returns the time limit with which the tasks of an array start. The summary
-// has the greatest limit of any living task instead, and somebody may have changed that one.
+// may have the limit of living tasks instead, and somebody may have changed that one.
 //
 // An array that names no limit keeps its team's default from the submission. No view has that
 // value, so the default of today stands in for it.
