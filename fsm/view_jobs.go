@@ -397,6 +397,26 @@ func (s *State) findJobPart(r Rights, name string, generation uint64) *musterv1.
 	return &musterv1.FindJobResponse{Job: s.viewSummaryOfJob(j), Part: part}
 }
 
+// commonTimeLimit returns the time limit that most of the unfinished tasks of an array have. The
+// submitted limit wins a tie.
+func (s *State) commonTimeLimit(j *job, unfinished int) int64 {
+	spec, worlds := j.roles[0].spec().World, j.worlds()
+	commonNs := spec.TimeLimitNs
+	if !OnlyReserved(spec) {
+		commonNs = cmp.Or(commonNs, s.termsOf(j).TimeLimitNs)
+	}
+	tasks := map[int64]int{commonNs: unfinished - len(worlds)}
+	for _, w := range worlds {
+		tasks[w.rec.Spec.TimeLimitNs]++
+	}
+	for limitNs, n := range sorted(tasks) {
+		if n > tasks[commonNs] {
+			commonNs = limitNs
+		}
+	}
+	return commonNs
+}
+
 // viewPart describes a task or a replica.
 func (s *State) viewPart(p jobPart) *musterv1.FindJobResponse_Part {
 	j := p.role.job
