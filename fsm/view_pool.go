@@ -244,6 +244,16 @@ func (s *State) UnstartedRoles(name string, generation uint64) (roles []FutureRo
 	return roles
 }
 
+// FutureRoles describes the next worlds of each role of the job with a generation.
+func (s *State) FutureRoles(generation uint64) (roles []FutureRole) {
+	if j := s.jobs.byGeneration[generation]; j != nil && !j.isEnding() {
+		for _, r := range j.roles {
+			roles = append(roles, s.futureRole(r))
+		}
+	}
+	return roles
+}
+
 func (s *State) futureRole(r *role) FutureRole {
 	job := r.job.rec
 	spec := withElasticShape(nil, &musterv1.UpsertWorldRequest{Spec: r.spec().World}).Spec

@@ -3,6 +3,7 @@ package system
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,7 +27,7 @@ func (s *System) TroubleOf(name string, generation uint64) *musterv1.Trouble {
 	return job.Trouble
 }
 
-// MarkTrouble adds the trouble and the shortage to living jobs.
+// MarkTrouble adds the trouble, the shortage and the possible partitions to living jobs.
 func (s *System) MarkTrouble(jobs ...*musterv1.JobSummary) {
 	s.MarkTroubleContext(context.Background(), jobs...)
 }
@@ -38,6 +39,7 @@ func (s *System) MarkTroubleContext(ctx context.Context, jobs ...*musterv1.JobSu
 		queue = l.indexQueue(l.planner.latest())
 	}
 	room := findingsRoom(maxFindingsBytes)
+	partitionBytes := 0
 	for _, job := range jobs {
 		if ctx.Err() != nil {
 			return
@@ -58,7 +60,33 @@ func (s *System) MarkTroubleContext(ctx context.Context, jobs ...*musterv1.JobSu
 			job.Trouble = cannotStart(strings.TrimPrefix(why, cannotRun))
 		}
 		room.take(job.Trouble)
+
+		partitions := s.possiblePartitions(queue, job)
+		for _, name := range partitions {
+			partitionBytes += len(name) + 4 // with its tag and its length
+		}
+		if partitionBytes <= maxFindingsBytes {
+			job.PossiblePartitions = partitions
+		}
 	}
+}
+
+// possiblePartitions returns that field of a living job. It asks about the roles of a job, since
+// tasks and replicas may wait without a world in the queue.
+func (s *System) possiblePartitions(queue *queueIndex, job *musterv1.JobSummary) (names []string) {
+	if i, isQueued := queue.worlds[job.Generation]; isQueued {
+		return queue.plan.Partitions(i)
+	}
+	if queue.plan == nil || job.Parts.GetWaiting() == 0 {
+		return nil
+	}
+	var roles []fsm.FutureRole
+	s.state.Read(func(st *fsm.State) { roles = st.FutureRoles(job.Generation) })
+	for _, role := range roles {
+		names = append(names, queue.plan.PartitionsOfRole(role)...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // awaitsFirstStart reports whether a job has never had a host, so the state knows of no trouble.
@@ -81,6 +109,7 @@ func (s *System) MarkWorldTrouble(worlds ...*musterv1.WorldView) {
 }
 
 // maxFindingsBytes keeps a full page of 3 MiB below the 4 MiB that gRPC clients accept by default.
+// The partitions of a page may take as much again.
 const maxFindingsBytes = 256 << 10
 
 // findingsRoom is the number of bytes that a page has left for the findings of its troubles.

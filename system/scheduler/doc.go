@@ -82,6 +82,8 @@
 //	team.go           the limits and the quota of a team
 //	owners.go         the limits for each user of a team
 //	hosts.go          views of the room, and the hosts that suit a world
+//	hindrance.go      why one host could not run a world
+//	partitions.go     the partitions in which a waiting world could run
 //	named.go          worlds that name hosts, or avoid some
 //	whole.go          worlds that take whole hosts
 //	restraint.go      free room that a world must leave alone

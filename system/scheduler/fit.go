@@ -116,7 +116,7 @@ func (p *pass) offers(q search, want request) []*offer {
 			}
 		}
 		ranks := q.restraints.ranksIn(w, c.node, room)
-		if ranks == 0 || fsm.LacksUser(w.Record, c.Record.Number) {
+		if ranks == 0 {
 			continue
 		}
 		o := offer{feasibleHost: c, room: ranks, places: places}

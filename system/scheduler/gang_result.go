@@ -14,7 +14,8 @@ import (
 // If the gang lacks room on hosts, the first of these that applies is the explanation (whyNoRoom):
 //
 //  1. A member would not fit even alone in an idle pool.
-//  2. The members could never fit together, or the search for a division has given up.
+//  2. The members need hosts or GPUs that are out of service, could never fit together, or the
+//     search for a division has given up.
 //  3. They would have too many places.
 //  4. The free room is too little at present.
 //
@@ -79,10 +80,13 @@ func (r *Result) whyNoRoom(w *world, why *reason) string {
 	if need.GPUs+need.MilliCPUs+need.Memory > 0 {
 		sum += " with " + printEach(need)
 	}
+	outOfService := r.outOfServiceFor(w.gang)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d := r.pass.divide(search{w: w, hosts: r.pass.choiceOf(w).all, room: idleView}, w.gang.groups)
 	switch {
+	case !d.fits && outOfService != "":
+		return fmt.Sprintf("they need %s, and the hosts in service cannot take them all; %s", sum, outOfService)
 	case d.isImpossible:
 		return fmt.Sprintf("each would fit alone, but they could never fit together, even if all hosts were idle; they need %s", sum)
 	case !d.fits:

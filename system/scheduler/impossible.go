@@ -50,15 +50,21 @@ func (r *Result) composeImpossible(i int) (text string, hasAdvice bool) {
 
 // WhyRoleCannotRun is WhyImpossible for a replica of a role that is not in the queue yet.
 func (r *Result) WhyRoleCannotRun(role fsm.FutureRole) string {
-	if r.hosts != nil {
-		r.idleOnce.Do(func() { r.idle = &Result{NowNs: r.NowNs, pass: newPass(r.hosts, r.NowNs)} })
-		return r.idle.WhyRoleCannotRun(role)
-	}
+	r = r.withPass()
 	if r.pass == nil || len(r.pass.nodes) == 0 { // hosts may well join before the role starts
 		return ""
 	}
 	text, _ := r.whyImpossible(newUnplaced(role.Record, nil, r.pass.settings))
 	return withoutReference(text)
+}
+
+// withPass returns r, or a Result with a pass over its hosts if the plan did not need a pass.
+func (r *Result) withPass() *Result {
+	if r.hosts == nil {
+		return r
+	}
+	r.idleOnce.Do(func() { r.idle = &Result{NowNs: r.NowNs, pass: newPass(r.hosts, r.NowNs)} })
+	return r.idle
 }
 
 func (r *Result) whyImpossible(w *world) (text string, hasAdvice bool) {
@@ -93,7 +99,7 @@ func (r *Result) whyGangIsImpossible(w *world) string {
 			return ""
 		}
 	}
-	if r.fitsAlone(w) || r.pass.hasClosedHostFor(w.gang) {
+	if r.fitsAlone(w) || r.outOfServiceFor(w.gang) != "" {
 		return ""
 	}
 	return prefix + r.whyNoRoom(w, &reason{kind: lacksRoom})
@@ -101,7 +107,10 @@ func (r *Result) whyGangIsImpossible(w *world) string {
 
 // misfitOf returns whether a waiting world is impossible.
 func (r *Result) misfitOf(w *world) misfit {
-	if w.onlyReserved || len(w.Places) > 0 || len(w.lacking) > 0 { // those have better explanations
+	// A world with some hosts has fitted before, unless it has since learned that hosts lack its user.
+	wasRefused := len(w.Record.HostsWithoutUser) > 0 && w.Record.Spec.Elastic == nil
+	hasFitted := len(w.Places) > 0 && !wasRefused
+	if w.onlyReserved || hasFitted || len(w.lacking) > 0 { // those have better explanations
 		return misfit{}
 	}
 	r.mu.Lock()
@@ -125,21 +134,21 @@ func (r *Result) misfitOf(w *world) misfit {
 	return m
 }
 
-// hasClosedHostFor reports whether a host that is not open suits a member of g.
-func (p *pass) hasClosedHostFor(g *gang) bool {
-	return slices.ContainsFunc(p.inOrder, func(n *node) bool {
-		return !n.Open && slices.ContainsFunc(g.groups, func(members group) bool {
-			_, suits := members[0].suits(n)
-			return suits
-		})
-	})
+// outOfServiceFor returns outOfService for the first member of g that has such hosts.
+func (r *Result) outOfServiceFor(g *gang) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, members := range g.groups {
+		if text := r.pass.outOfService(members[0]); text != "" {
+			return text
+		}
+	}
+	return ""
 }
 
 // fitsInAllHosts reports whether w would fit if all hosts were idle and open, with all their GPUs.
 func (p *pass) fitsInAllHosts(w *world) bool {
-	q := search{w: w, restraints: unrestrained, room: func(n *node) fsm.Room {
-		return fsm.RoomOf(n.Record.Spec).Plus(fsm.Room{Slots: n.Allowance})
-	}}
+	q := search{w: w, restraints: unrestrained, room: offeredView}
 	for _, n := range p.labelled(w) {
 		if value, suits := w.suits(n); suits && !n.reserved {
 			q.hosts = append(q.hosts, feasibleHost{n, p.valueOf(value)})

@@ -3,10 +3,8 @@ package scheduler
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"muster/fsm"
-	musterv1 "muster/proto/muster/v1"
 )
 
 // A world may name hosts, or avoid some by name. Both only narrow its choice (hosts.go), with one
@@ -122,42 +120,13 @@ func (p *pass) seatsFor(w *world, offers []*offer, want request) []seat {
 // whyNamedHostsFail explains why hosts that w names could not run it even if they were idle. It
 // returns "" if there are no such hosts.
 func (p *pass) whyNamedHostsFail(w *world) string {
-	const maxListed = 3
-	var parts []string
+	var clauses []string
 	for _, name := range w.Record.Spec.GetHosts() {
-		if why := p.whyHostFails(w, p.nodeNamed(name)); why != "" {
-			parts = append(parts, "host "+name+" "+why)
+		if h := w.hindranceOn(p.nodeNamed(name)); h != noHindrance {
+			clauses = append(clauses, h.describe(w, name))
 		}
 	}
-	if more := len(parts) - maxListed; more > 0 {
-		parts = append(parts[:maxListed], fmt.Sprintf("and %d more cannot run it", more))
-	}
-	return strings.Join(parts, ", ")
-}
-
-// whyHostFails is whyNamedHostsFail for one host, which may be nil. The result follows its name.
-func (p *pass) whyHostFails(w *world, n *node) string {
-	if n == nil || (n.hasTeam && n.Record.Team != w.team) { // the reader must not learn of such a host
-		return "is not in the pool"
-	}
-	_, suits := w.demand.Suits(n.Record, n.Labels)
-	switch state := n.Record.Scheduling.GetState(); {
-	case state == musterv1.Scheduling_STATE_DRAINING:
-		return "is draining"
-	case state != musterv1.Scheduling_STATE_UNSPECIFIED:
-		return "is cordoned"
-	case n.Record.Unwell != "":
-		return "is set aside"
-	case !n.Open:
-		return "is lost"
-	case n.reserved && !slices.Contains(w.Reserved, n.Record.Number):
-		return "is reserved for other jobs"
-	case !suits:
-		return "lacks a label or a feature that it needs"
-	case n.size.Fit(w.eachOn(n)) < w.placeSize():
-		return "is too small for " + printPlace(w)
-	}
-	return ""
+	return joinHindrances(clauses)
 }
 
 // printPlace describes the ranks of w that must share a host, as in "2 ranks with 1 GPU each".

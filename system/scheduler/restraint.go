@@ -196,8 +196,8 @@ func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 		return 0
 	case r&avoidsSuspects != 0 && slices.Contains(w.Suspects.Hosts, n.Name):
 		return 0
-	case !w.isPlain() && fsm.FledGPU(w.Record) && fsm.HasSurvivorOf(n.Record, w.Record.World):
-		return 0 // after a GPU's fault, its ranks would wait there for runs that SIGKILL has not ended
+	case !w.isPlain() && (w.fleesSurvivorOn(n) || fsm.LacksUser(w.Record, n.Record.Number)):
+		return 0
 	case each.GPUs > 0 || n.size.GPUs == 0:
 		return room.Fit(each)
 	}
@@ -221,6 +221,12 @@ func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 		kept = perGPU.Times(int(room.GPUs))
 	}
 	return room.Minus(kept).Fit(each)
+}
+
+// fleesSurvivorOn reports whether, after a GPU's fault, the ranks of w would wait on n for runs
+// that SIGKILL has not ended.
+func (w *world) fleesSurvivorOn(n *node) bool {
+	return fsm.FledGPU(w.Record) && fsm.HasSurvivorOf(n.Record, w.Record.World)
 }
 
 // idlesGPUsOf reports whether n is a host of the pool with GPUs, and ranks of w would use none.

@@ -50,12 +50,15 @@ type Result struct {
 	// lastWhole is the latest pass that was not cut, and so has all reservations. It may be nil.
 	lastWhole *pass
 
-	// A Result without a pass has a Pool with only the hosts, from which WhyRoleCannotRun makes one.
+	// A Result without a pass has a Pool with only the hosts, from which withPass makes one.
 	hosts    *Pool
 	idleOnce sync.Once
 	idle     *Result
 	// misfits caches misfitOf. mu guards it.
 	misfits map[unique.Handle[kind]]misfit
+	// These cache partitionsOf. mu guards them.
+	partitions    map[unique.Handle[kind]][]string
+	hasPartitions bool // the hosts are in several
 
 	explanations explanations
 }
@@ -327,10 +330,7 @@ func (r *Result) whyNever(w *world) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.pass
-	v := p.kinds[w.kind]
-	if v == nil {
-		v = &verdict{choice: p.choiceOf(w)}
-	}
+	v := p.lastVerdictOf(w)
 	if p.everFits(w, v) {
 		return ""
 	}
@@ -340,18 +340,29 @@ func (r *Result) whyNever(w *world) string {
 	return printChoice(w) + p.whyIdleHostsFail(w, v)
 }
 
+// lastVerdictOf is verdictOf for a pass that is over. The verdict may lack its team.
+func (p *pass) lastVerdictOf(w *world) *verdict {
+	if v := p.kinds[w.kind]; v != nil {
+		return v
+	}
+	return &verdict{choice: p.choiceOf(w)}
+}
+
 // whyIdleHostsFail explains what the idle hosts of a verdict lack to run w.
 func (p *pass) whyIdleHostsFail(w *world, v *verdict) string {
 	if v.idleRanks == nil {
 		ranks := p.countRanks(search{w: w, hosts: v.choice.all, room: idleView})
 		v.idleRanks = &ranks
 	}
+	outOfService := p.outOfService(w)
 	switch ranks := *v.idleRanks; {
 	case len(v.choice.all) == 0:
 		return "no host in service meets its requirements; see `muster explain " + w.Record.World + "`"
 	case len(w.lacking) > 0:
 		hosts := strings.Join(w.lacking, " and ")
 		return "its program or directory is missing on " + hosts + ", and no other host in service can run it"
+	case outOfService != "" && p.fitsInAllHosts(w):
+		return "too little capacity is in service: " + outOfService
 	case ranks == 0:
 		return "no host has " + printEach(w.demand.Each)
 	case ranks < w.ranks:

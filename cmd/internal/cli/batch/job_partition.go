@@ -20,6 +20,9 @@ import (
 //	has none, and some host has no label     all
 //	has none, and each host has a label      every partition, such as "cpu,gpu"
 //
+// For a waiting job only the hosts count that could run it, if the scheduler has named their
+// partitions. Older servers do not.
+//
 // The filter `-p all` selects such a job in each case, since scripts poll the partition to which
 // they have submitted.
 
@@ -114,14 +117,13 @@ func setPartitions(rows []*jobRow, hosts hostGroup) {
 	for i, h := range hosts {
 		partitionOf[h.Name] = hosts[i:].partition()
 	}
-	all := slices.Collect(maps.Values(partitionOf))
-	ofUnplaced := slurm.DefaultPartition
-	if !slices.Contains(all, slurm.DefaultPartition) {
-		ofUnplaced = joinDistinct(all)
-	}
+	ofUnplaced := joinPossible(slices.Collect(maps.Values(partitionOf)))
 	for _, r := range rows {
 		if r.hosts == nil {
 			r.foundPartition = ofUnplaced
+			if r.state == statePending {
+				r.foundPartition = cmp.Or(joinPossible(r.job.PossiblePartitions), ofUnplaced)
+			}
 			continue
 		}
 		var own []string
@@ -132,6 +134,14 @@ func setPartitions(rows []*jobRow, hosts hostGroup) {
 		}
 		r.foundPartition = joinDistinct(own)
 	}
+}
+
+// joinPossible returns the partition of a job that may get hosts in any of some partitions.
+func joinPossible(names []string) string {
+	if slices.Contains(names, "") || slices.Contains(names, slurm.DefaultPartition) {
+		return slurm.DefaultPartition
+	}
+	return joinDistinct(names)
 }
 
 // joinDistinct returns a sorted list with commas, which has each name once.
