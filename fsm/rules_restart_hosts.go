@@ -48,7 +48,7 @@ import (
 //
 // Scripts in testdata:
 //
-//	missing user   people_hosts.txt, elastic_refusals.txt
+//	missing user   people_hosts.txt, people_places.txt, elastic_refusals.txt
 //	unwell         hosts_unwell.txt, hosts_unwell_*.txt
 //	unfit          hosts_unfit.txt, hosts_unfit_leaves.txt
 //	missing path   restart_missing_*.txt
@@ -205,20 +205,37 @@ func LacksUser(w *musterv1.WorldRecord, host uint32) bool {
 
 // couldRunOnHostsWithUser reports whether the hosts that may have the Unix user could run w if they
 // were idle. Closed hosts count, since they may open again, but lost hosts do not.
+//
+// A rule cannot ask the scheduler, and a wrong "no" would fail the world. So the count errs toward
+// "yes", and the scheduler marks the remaining worlds as unable to start.
 func (s *State) couldRunOnHostsWithUser(w *world) bool {
 	if slices.ContainsFunc(s.hostsWithoutUser(w), w.requires) {
 		return false
 	}
 	asks := DemandOf(w.rec)
-	ranks := 0
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		_, suits := asks.suits(h)
-		isCandidate := suits && h.admits(w.rec) && h.closed != isLostHost
-		if isCandidate && !LacksUser(w.rec, h.rec.Number) {
-			ranks += asks.ranksIn(h, h.offered())
+	needed := int(minSize(w.rec.Spec))
+	needsAllPlaces := s.follows(missingUsersCountPlaces) && w.completed == 0
+	perPlace, mostPerHost := 1, needed
+	if needsAllPlaces && !w.rec.ProcsPerHostChosen {
+		perPlace = demandOf(w).ranks
+		if !MayShareHosts(w.rec) {
+			mostPerHost = perPlace
 		}
 	}
-	return ranks >= int(minSize(w.rec.Spec))
+	ranks, fullPlaces := map[string]int{}, map[string]int{} // by the value of the label `same`
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		value, suits := asks.suits(h)
+		if !needsAllPlaces {
+			value = ""
+		}
+		isCandidate := suits && h.admits(w.rec) && h.closed != isLostHost
+		if isCandidate && !LacksUser(w.rec, h.rec.Number) {
+			fitting := min(asks.ranksIn(h, h.offered()), mostPerHost)
+			ranks[value] += fitting
+			fullPlaces[value] += fitting / perPlace
+		}
+	}
+	return greatestCount(ranks) >= needed && greatestCount(fullPlaces) >= needed/perPlace
 }
 
 // describeMissingUser returns why a world fails after the last refusal of its Unix user.
