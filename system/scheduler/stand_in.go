@@ -36,7 +36,7 @@ func (w *world) ifLeaving() *world {
 		return nil
 	}
 	rec := w.Record
-	stopsForLoss := rec.Stop != 0 && fsm.LosesRoom(rec.FirstCause)
+	stopsForLoss := rec.Stop != 0 && fsm.LosesRoom(rec.FirstCause) && !w.stopsForRequeue()
 	if stopsForLoss || rec.Dismissed || w.wantsToMove() {
 		return w
 	}

@@ -29,7 +29,8 @@ import (
 // Ends assume that hosts answer. A stop may also wait for the lease of a silent host, but an end
 // must not grow by that when the stop begins: backfill would use the time, and delay a reservation.
 //
-// A world without a time limit has the length and the end never.
+// A world without a time limit has the length and the end never. A world that stops for good or for
+// a requeue ends with that stop, whatever its limit.
 //
 // TestBackfill_StartsWorldsThatEndInTime shows each part of the length, and
 // TestPauses_KeepHostsOnlyForAWorldThatRuns shows the bound on pauses.
@@ -261,7 +262,7 @@ func (w *world) endWith(lengthNs int64) int64 {
 		return never
 	case len(w.Vacant) > 0: // its time may stand still while it waits
 		return never
-	case rec.End != nil:
+	case rec.End != nil, w.stopsForRequeue():
 		return w.GoneByNs
 	case lengthNs == never:
 		return never
@@ -274,6 +275,14 @@ func (w *world) endWith(lengthNs int64) int64 {
 	}
 	// The world runs again after its pause and its stop.
 	return max(rec.PausedUntilNs, w.GoneByNs) + lengthNs
+}
+
+// stopsForRequeue reports whether w gives up its hosts and its turn when its ranks have ended.
+func (w *world) stopsForRequeue() bool {
+	rec := w.Record
+	runsAgain := rec.Stop != 0 && rec.End == nil
+	hasUsedItsTurn := rec.FirstCause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT
+	return runsAgain && (rec.RequeueAsked || hasUsedItsTurn)
 }
 
 // endFrom returns when a waiting world has ended if it gets its hosts at a time.
