@@ -374,6 +374,9 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 // Changes of time limits.
 
 // Delays reports whether a running world would delay a reservation if it had another time limit.
+//
+// A job may delay its own reservation, such as that of an array's next task, unless another job
+// waits for the same room. That job would otherwise have the reservation.
 func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	p := r.pass
 	if p == nil {
@@ -387,8 +390,9 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	defer r.mu.Unlock()
 	w := p.running[i]
 	endNs := w.endWith(lengthOf(w.Record, limitNs, p.settings))
+	binds := func(kept *reservation) bool { return kept.world.jobOf() != w.jobOf() || r.hasRival(w) }
 	for _, kept := range p.reservations {
-		if p.overstaysReservation(w, endNs, kept) && p.occupiesReservedRoom(w, kept) {
+		if p.overstaysReservation(w, endNs, kept) && p.occupiesReservedRoom(w, kept) && binds(kept) {
 			return true
 		}
 	}
@@ -396,7 +400,26 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	if t == nil {
 		return false
 	}
-	return p.delaysInTeam(w, endNs, t) || p.delaysInTeam(w, endNs, t.ownerTeams[w.Record.Owner])
+	delaysIn := func(t *team) bool { return p.delaysInTeam(w, endNs, t) && binds(t.reservation) }
+	return delaysIn(t) || delaysIn(t.ownerTeams[w.Record.Owner])
+}
+
+// hasRival reports whether another job waits for room that the running world w has, on a host or
+// within a limit. The caller holds r.mu.
+func (r *Result) hasRival(w *world) bool {
+	p := r.pass
+	return slices.ContainsFunc(r.Queue, func(waiting Waiting) bool {
+		o := waiting.world
+		if o.jobOf() == w.jobOf() {
+			return false
+		}
+		couldUse := func(place fsm.PoolPlace) bool { return o.hindranceOn(p.nodeOf(place.Host)) == noHindrance }
+		competes := slices.ContainsFunc(w.Places, couldUse)
+		if waiting.Obstacle() == TeamLimit {
+			competes = o.team == w.team
+		}
+		return competes && p.everFits(o, p.lastVerdictOf(o))
+	})
 }
 
 // overstaysReservation reports whether the running world w, with a new end, would stay longer than
