@@ -134,8 +134,11 @@ func (p *pass) lostWork(v *world) float64 {
 		return 0
 	}
 	size := max(v.Held.GPUs, v.Held.Slots)
-	unsavedNs := p.nowNs - max(v.Record.RunningSinceNs, v.Record.SavedNs)
-	return float64(size) * float64(unsavedNs)
+	sinceNs := v.Record.RunningSinceNs
+	if v.Record.SavedNs != 0 { // after a restore, the start may lie before 0
+		sinceNs = max(sinceNs, v.Record.SavedNs)
+	}
+	return float64(size) * float64(p.nowNs-sinceNs)
 }
 
 // compareCandidates puts the better victim first. It prefers a lower priority, then a world that
