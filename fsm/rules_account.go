@@ -82,7 +82,10 @@ func (s *State) trackActivity(w *world) {
 	case w.rec.Stop != 0:
 		// The time stays pending, since the last steps and the final cause arrive during the stop.
 		if before.StopNs == 0 {
-			s.updateLedger(w, func(l ledger) { l.StopNs = nonZero(s.core.ClockNs) })
+			s.updateLedger(w, func(l ledger) {
+				l.StopNs = nonZero(s.core.ClockNs)
+				l.StopEndsStuckTime = s.follows(stopsEndStuckTime)
+			})
 		}
 	case w.activity() != before.Activity:
 		s.updateLedger(w, func(l ledger) {
@@ -176,6 +179,8 @@ func (l ledger) partOfStop(rec *musterv1.WorldRecord) timePart {
 		return partSaving
 	case rec.End == nil || rec.Dismissed:
 		return partRestarting
+	case stopsForFailure(rec) && l.StopEndsStuckTime: // the failure has been noticed
+		return partRestarting
 	case stopsForFailure(rec):
 		return partStuck
 	}
@@ -225,17 +230,31 @@ func timeAccount(rec *musterv1.WorldRecord, nowNs int64) *musterv1.TimeAccount {
 
 // chargeAccount adds the account of w to the usage of its owner. Call it before the allocation of w
 // changes. It is apart from chargeUsage, which also runs at a failure, when time must stay pending.
-func (s *State) chargeAccount(w *world) {
+func (s *State) chargeAccount(w *world) { s.chargeAccountUntil(w, s.core.ClockNs) }
+
+// chargeKnownAccount is chargeAccount, but leaves pending the time that a step or the end of a stop
+// will explain.
+func (s *State) chargeKnownAccount(w *world) {
+	l := w.rec.Ledger
+	untilNs := min(cmp.Or(l.GetStopNs(), maxClock), s.core.ClockNs)
+	if l.GetDoneStep() > 0 || l.GetReporter().GetHasStepped() {
+		untilNs = l.BookedNs
+	}
+	s.chargeAccountUntil(w, untilNs)
+}
+
+func (s *State) chargeAccountUntil(w *world, untilNs int64) {
 	before := w.rec.Ledger
-	isCharged := before.GetBookedNs() == s.core.ClockNs && before.GetUncharged() == nil
+	isCharged := before.GetBookedNs() == untilNs && before.GetUncharged() == nil
 	if before == nil || isCharged {
 		return
 	}
-	for _, u := range s.calendar().unchargedGPUAccounts(w.rec, w.allocation) {
+	then := calendar{clockNs: untilNs, wallMs: s.core.WallMs - (s.core.ClockNs-untilNs)/millisecond}
+	for _, u := range then.unchargedGPUAccounts(w.rec, w.allocation) {
 		s.recordUsage(u)
 	}
 	s.updateLedger(w, func(l ledger) {
-		l.bookPending(w.rec, s.core.ClockNs)
+		l.bookPending(w.rec, untilNs)
 		l.Charged = addAccounts(l.Charged, l.Uncharged)
 		l.Uncharged = nil
 	})

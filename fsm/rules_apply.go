@@ -163,7 +163,9 @@ func (s *State) advanceClusterClock(e *musterv1.Entry) {
 	beforeNs := s.core.ClockNs
 	s.entry.stampNs = min(e.StampNs, maxClock)
 	s.core.ClockNs = max(beforeNs, s.entry.stampNs)
+	expectedMs := s.core.WallMs + (s.core.ClockNs/millisecond - beforeNs/millisecond)
 	s.core.WallMs = e.WallMs
+	s.keepUsageDates(expectedMs)
 
 	s.dropStalledRestore()
 	s.dropOldRequests()
@@ -379,6 +381,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 		}
 	}
 	s.core.MachineVersion = version
+	formerMs := s.core.WallMs
 	s.core.WallMs = s.entry.wallMs
 	if isUpgrade && s.follows(execsKeepHistory) {
 		s.resizeEvents()
@@ -392,6 +395,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 	}
 	s.reviewAllowances()
 	s.openOlderLedgers()
+	s.keepUsageDates(formerMs)
 	s.adoptSecret(t, isNew)
 	s.beginGrace()
 	s.core.BareTermStarts++

@@ -195,8 +195,9 @@ func (s *State) isBeingRebuiltFrom(file *State) bool {
 // replaceByFile replaces the state by that of a file, except for the parts that the cluster keeps.
 // unixMicros is the leader's wall clock. replaceByFile does not visit every member.
 func (s *State) replaceByFile(file *State, unixMicros uint64) {
-	// continueCore overwrites the clock and the version of the file, so both are read first.
+	// continueCore overwrites the clocks and the version of the file, so those are read first.
 	shiftNs := s.core.ClockNs - file.core.ClockNs
+	savedMs := file.core.WallMs
 	leavesVersion1 := s.follows(LeaderSchedules) && !file.follows(LeaderSchedules)
 	isUpgrade := s.core.MachineVersion > file.core.MachineVersion
 
@@ -214,6 +215,7 @@ func (s *State) replaceByFile(file *State, unixMicros uint64) {
 		s.leaveVersion1()
 	}
 	s.openOlderLedgers()
+	s.keepUsageDates(savedMs)
 	if isUpgrade && s.follows(execsKeepHistory) {
 		s.resizeEvents()
 	}

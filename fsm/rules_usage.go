@@ -16,12 +16,13 @@ import (
 // trouble also counts as lost.
 //
 // Readers add the usage that living worlds have had since their last charge. So a world that runs
-// for weeks needs no log entries for its usage.
+// for weeks needs no log entries for its usage. That usage is dated backwards from today, so all
+// worlds are charged when the date jumps against the cluster clock (keepUsageDates).
 //
 // The end of this file is about another kind of usage: the memory and processor time that a host
 // has measured for one run of a rank.
 //
-// Script: usage.txt.
+// Scripts: usage.txt and usage_dates.txt.
 
 const (
 	millisecond = second / 1000
@@ -52,6 +53,31 @@ func (s *State) chargeUsage(w *world) {
 		}
 		rec.ChargedNs = now
 	})
+}
+
+// maxDateDriftMs is the greatest jump of the date that keepUsageDates ignores, so that an ordinary
+// failover does not rewrite every running world.
+const maxDateDriftMs = 60_000
+
+// keepUsageDates charges all worlds with hosts if the wall clock has jumped, as after downtime or a
+// restore. formerMs is what the wall clock would show without the jump.
+func (s *State) keepUsageDates(formerMs int64) {
+	presentMs := s.core.WallMs
+	jumpMs := max(presentMs-formerMs, formerMs-presentMs)
+	if !s.follows(usageKeepsItsDates) || jumpMs <= maxDateDriftMs {
+		return
+	}
+	s.core.WallMs = formerMs
+	for _, w := range s.worldsFrom("") {
+		if w.places.Len() == 0 {
+			continue
+		}
+		s.chargeUsage(w)
+		if w.allocation.GPUs > 0 { // only GPU hours have dates
+			s.chargeKnownAccount(w)
+		}
+	}
+	s.core.WallMs = presentMs
 }
 
 // unchargedUsage yields the usage of a world since its last charge, one record for each day, the

@@ -56,6 +56,9 @@ func allParts(isArray bool) string {
 func sharesText(a *musterv1.TimeAccount, restarts uint32) string {
 	percent := func(p accountPart) float64 { return math.Round(100 * float64(p.ms) / float64(a.TotalMs)) }
 	describe := func(p accountPart) string {
+		if p.column == "restarting" && restarts == 0 { // as after a final failure
+			p.words = "stopping or restarting"
+		}
 		cause := textIf(p.column == "repeated" && restarts > 0, " after "+Plural(restarts, "restart"))
 		return fmt.Sprintf("%.0f %% %s%s", percent(p), p.words, cause)
 	}

@@ -20,6 +20,10 @@ func TestAccount_InEachForm(t *testing.T) {
 	require.Contains(t, written(func(t *Buffer) { HistoryRecord(t, record) }),
 		"\ntime: 10h0m, of which 91 % productive; 4 % saving, 3 % repeated after 2 restarts, 1 % starting, 1 % stuck\n")
 
+	crashed := &musterv1.TimeAccount{TotalMs: 4000, RunningMs: 1000, RestartingMs: 3000}
+	require.Contains(t, sharesText(crashed, 0), "75 % stopping")
+	require.Contains(t, sharesText(crashed, 1), "75 % restarting")
+
 	mute := &musterv1.TimeAccount{TotalMs: 4000, RunningMs: 3000, WaitingMs: 1000}
 	array := &musterv1.JobsResponse{Jobs: []*musterv1.JobView{{IsArray: true, Account: mute}}}
 	require.Contains(t, written(func(t *Buffer) { JobExplanation(t, array, nil) }),

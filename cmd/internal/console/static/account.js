@@ -11,7 +11,7 @@ export const PARTS = [
   { field: "startingMs", name: "starting", style: "series5", hint: "From the start of an attempt to its first step" },
   { field: "repeatedMs", name: "repeated", style: "series1", hint: "Steps that were done again after a restart" },
   { field: "stuckMs", name: "stuck", style: "stuck", hint: "From the last progress until a failure was noticed" },
-  { field: "restartingMs", name: "restarting", style: "series4", hint: "From a failure until the next attempt" },
+  { field: "restartingMs", name: "restarting", style: "series4", hint: "From a failure until the next attempt or the end" },
   { field: "waitingMs", name: "waiting for hosts", style: "series6", hint: "In the queue, after the first start" },
 ];
 
