@@ -204,7 +204,7 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 			out = s.refuseBrokenCommand(c, r)
 		}
 	}()
-	out = s.applyCommand(c)
+	out = s.withoutEarlyDetail(s.applyCommand(c))
 	s.settle()
 	s.hashChangedWorlds() // under the guard, so a record that cannot be encoded breaks only this command
 	return out

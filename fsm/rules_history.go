@@ -171,6 +171,7 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 	v.RanNs = s.runTime(rec)
 	v.ExitCode = ExitCodeOf(v.Status, rec.FirstCause)
 	v.Reason = rec.Condition.Reason
+	v.Detail = rec.Condition.Detail
 	if isFailureQuoting(rec.Condition, rec.FirstCause) {
 		v.Reason = rec.FirstCause.Text
 	}
@@ -221,6 +222,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 	}
 	v.ExitCode = ExitCodeOf(v.Status, cause)
 	v.Reason = j.rec.Condition.Reason
+	v.Detail = j.rec.Condition.Detail
 	if !j.isArray() && isFailureQuoting(j.rec.Condition, cause) {
 		v.Reason = j.rec.FailedWorld + ": " + cause.Text
 	}
@@ -265,7 +267,7 @@ func failureOf(status musterv1.Status, cause *musterv1.Cause) musterv1.Failure {
 		return musterv1.Failure_FAILURE_HOST
 	case whoseFault(cause) == theTimeLimit:
 		return musterv1.Failure_FAILURE_TIME_LIMIT
-	case strings.HasPrefix(reportedFailure(cause.GetExit()), outOfMemory):
+	case cause.GetExit().GetOutOfMemory(), saysOutOfMemory(reportedFailure(cause.GetExit())):
 		return musterv1.Failure_FAILURE_OUT_OF_MEMORY
 	case cause.GetExit().GetSignal() != 0:
 		return musterv1.Failure_FAILURE_SIGNAL
@@ -369,13 +371,6 @@ func ExitCodeOf(status musterv1.Status, cause *musterv1.Cause) uint32 {
 		return ExitTimeLimit
 	}
 	return cmp.Or(exitCode(cause.GetExit()), 1)
-}
-
-// isFailureQuoting reports whether a condition is a failure whose reason quotes a cause, which may
-// be nil. A summary then shows that cause in place of the longer reason.
-func isFailureQuoting(c *musterv1.Condition, cause *musterv1.Cause) bool {
-	hasFailed := c.Status == musterv1.Status_STATUS_FAILED
-	return hasFailed && cause.GetText() != "" && strings.Contains(c.Reason, cause.Text)
 }
 
 // raiseSummaryStep raises the step of a summary to the furthest step of a world's present attempt.

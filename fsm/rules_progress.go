@@ -266,7 +266,9 @@ func (w *world) describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 const stallFailure = "no progress"
 
 // isStall reports whether a cause, which may be nil, is a stall. A verdict may name no rank.
-func isStall(c *musterv1.Cause) bool { return c.GetExit().GetFailure() == stallFailure }
+func isStall(c *musterv1.Cause) bool {
+	return c.GetDetail().GetCode() == musterv1.Detail_CODE_STALLED || saysStalled(c)
+}
 
 // beginEpisodeForStall treats the stall of rec as a failure of its program, with the stack in place
 // of its last lines. The stall replaces any first cause of w, and is noted against the host.
@@ -274,6 +276,7 @@ func isStall(c *musterv1.Cause) bool { return c.GetExit().GetFailure() == stallF
 func (s *State) beginEpisodeForStall(w *world, rec *record, text, stack string) {
 	cause := s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, text)
 	cause.Exit = &musterv1.Exit{Failure: stallFailure, LastLines: stack}
+	cause.Detail = s.detail(musterv1.Detail_CODE_STALLED)
 	if rec != nil {
 		cause.Rank, cause.Machine = rec.rank, rec.machine()
 		if h := s.hostOf(w, rec.rank); h != nil {
@@ -355,15 +358,6 @@ func (s *State) rankZeroReportsForAll(w *world) bool {
 func reportsItsSteps(rec *record) bool {
 	p := rec.extras().progress
 	return p != nil && p.NoStepSinceNs == 0
-}
-
-// describeUnreadable returns the rest of a sentence that begins with "rank 3 on b".
-func (s *State) describeUnreadable(p *musterv1.Progress) string {
-	if strings.HasPrefix(p.Unreadable, "its host cannot store ") && s.follows(progressBlamesHost) {
-		return "cannot report its progress, so no hang is detected: " + p.Unreadable
-	}
-	return fmt.Sprintf("has a progress file that cannot be read, so no hang is detected: %s; "+
-		"write STEP, STEP PHASE or PHASE to $MUSTER_PROGRESS, such as 120 or 120 save", p.Unreadable)
 }
 
 // phaseStart is the phase of a program until it reports something.

@@ -153,7 +153,8 @@ func (p *pastJob) summary() *musterv1.JobSummary {
 
 // condition returns how the job of p has ended.
 func (p *pastJob) condition() *musterv1.Condition {
-	return &musterv1.Condition{Status: p.status, Reason: p.summary().Reason, SinceNs: p.endedNs, SinceUnixMs: p.endedMs}
+	v := p.summary()
+	return &musterv1.Condition{Status: p.status, Reason: v.Reason, Detail: v.Detail, SinceNs: p.endedNs, SinceUnixMs: p.endedMs}
 }
 
 // asWorld returns a private job as the record of a world, so that the rules about the owners of

@@ -284,6 +284,7 @@ func (s *State) FindJob(r Rights, q *musterv1.FindJobRequest) (*musterv1.FindJob
 	}
 	if found == nil && refusal == nil {
 		refusal = refuseField(musterv1.Reason_REASON_NOT_FOUND, "name", "there is no job %s", q.GetName()).GetRefusal()
+		refusal = withDetail(refusal, musterv1.Detail_CODE_NO_SUCH_JOB, q.GetName())
 	}
 	return found, refusal
 }

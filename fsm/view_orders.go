@@ -95,6 +95,7 @@ func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) 
 			Operation:     pending.operation,
 			ProcTimeoutNs: s.targetTimeout(op, op.index[pending.subject], w),
 			Reason:        reasonForHost(op, w),
+			AtTimeLimit:   s.stopsAtTimeLimit(w),
 		}}
 	case orderStop:
 		op := s.stops[pending.operation]
@@ -111,6 +112,17 @@ func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) 
 		}
 	}
 	return order
+}
+
+// stopsAtTimeLimit returns StopRankOrder.at_time_limit for w, which may be nil.
+func (s *State) stopsAtTimeLimit(w *world) *bool {
+	if w == nil || !w.rec.Spec.GetExec().GetSteps() || !s.follows(factsHaveCodes) {
+		return nil
+	}
+	cause := w.rec.FirstCause
+	isCanceled := w.rec.End.GetStatus() == musterv1.Status_STATUS_STOPPED
+	wantsFreshTime := cause.GetDetail().GetCode() == musterv1.Detail_CODE_FRESH_TIME
+	return new(cause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT && !isCanceled && !wantsFreshTime)
 }
 
 // reasonForHost returns the reason in an order to stop a rank of w. The host ends the log file of w

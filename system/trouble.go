@@ -3,7 +3,6 @@ package system
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"muster/fsm"
@@ -55,7 +54,7 @@ func (s *System) MarkTroubleContext(ctx context.Context, jobs ...*musterv1.JobSu
 		}
 		if job.Trouble == nil && job.Kind != musterv1.JobSummary_KIND_WORLD {
 			why := s.WhyJobCannotRun(job.Job, job.Generation)
-			job.Trouble = cannotStart(strings.TrimPrefix(why, cannotRun))
+			job.Trouble = cannotStart(withoutCannotRun(why))
 		}
 		room.take(job.Trouble)
 	}

@@ -75,12 +75,6 @@ func (r *Result) whyImpossible(w *world) (text string, hasAdvice bool) {
 	return withoutReference(r.whyNever(w)) + "; it would fit " + m.advice, true
 }
 
-// withoutReference cuts the reference to `muster explain` from a result of whyNever.
-func withoutReference(text string) string {
-	text, _, _ = strings.Cut(text, "; see `muster explain")
-	return text
-}
-
 // whyGangIsImpossible explains why a member, or all members together, could never run. It returns
 // "" if they could.
 func (r *Result) whyGangIsImpossible(w *world) string {

@@ -319,6 +319,9 @@ func (h *hosting) execute(order *musterv1.Order, round uint64, lease time.Time) 
 	if stop := order.GetStopRank(); stop != nil {
 		h.mu.Lock()
 		r = h.runs[stop.GetSpawnedBy()]
+		if r != nil {
+			r.stopOrder = stop
+		}
 		h.mu.Unlock()
 		if r != nil {
 			h.end(r, time.Duration(stop.GetProcTimeoutNs()), stop.GetReason())

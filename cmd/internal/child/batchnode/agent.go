@@ -120,6 +120,8 @@ type Notice struct {
 	Warns bool `json:",omitempty"`
 	// Stop is the reason of the stop that follows.
 	Stop string `json:",omitempty"`
+	// AtTimeLimit comes with Stop, unless the agent or the rules are older.
+	AtTimeLimit *bool `json:",omitempty"`
 	// Hang is the finding of the cluster on a job that makes no progress.
 	Hang string `json:",omitempty"`
 }

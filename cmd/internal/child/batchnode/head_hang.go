@@ -1,7 +1,6 @@
 package batchnode
 
 import (
-	"regexp"
 	"strings"
 )
 
@@ -11,12 +10,6 @@ import (
 // One hang can get two verdicts: before PyTorch's timeout, and at the limit of --hang-after. They
 // name the same ranks and collective, but differ in how long those have waited. The lines of code
 // that follow may differ too, if a rank is in a loop.
-
-// identityOfHang returns the part of a finding that stays while its hang lasts.
-func identityOfHang(finding string) string {
-	changing := regexp.MustCompile(` waited (in it )?for .*| for \d[\d.hms]*`)
-	return changing.ReplaceAllString(finding, "")
-}
 
 // receiveHang passes a finding on to the head. It drops a repetition, as by a new agent.
 func (n *node) receiveHang(finding string) {

@@ -46,6 +46,7 @@ type node struct {
 	// when the script has exited or the head gives up.
 	stopped, ending context.Context
 	stopReason      atomic.Value // a string
+	atTimeLimit     atomic.Pointer[bool]
 	// terminate cancels ending, and sends the stop signal to the node's processes. It acts once.
 	terminate func()
 	script    atomic.Int64 // the process id of the script while it runs, else 0
@@ -204,6 +205,7 @@ func (n *node) obey(notices []Notice) {
 		case notice.Hang != "":
 			n.receiveHang(notice.Hang)
 		case notice.Signal == 0:
+			n.atTimeLimit.Store(notice.AtTimeLimit)
 			n.stopReason.Store(notice.Stop)
 		case notice.Scope == musterv1.SignalScope_SIGNAL_SCOPE_ALL:
 			n.children.signal(anyOrigin, notice.Signal)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"muster/cmd/internal/cli/lookup"
@@ -182,5 +181,5 @@ func isEnding(world *musterv1.WorldView) bool {
 // whyEnded returns the cluster's reason, with the names that Slurm has for the options in it.
 func whyEnded(world *musterv1.WorldView) error {
 	why := cmp.Or(world.GetFirstCause().GetText(), world.GetCondition().GetReason())
-	return errors.New(strings.NewReplacer("--memory", "--mem", "--cwd", "--chdir").Replace(why))
+	return errors.New(withSlurmOptions(why))
 }

@@ -17,5 +17,6 @@
 //	json.go       the document of --json, and its numbers
 //	layout.go     the formats of squeue and sinfo
 //	old_rules.go  what servers before version 5 of the rules do not answer
+//	old_texts.go  what those servers tell only in words; the rewording of errors
 //	units.go      durations and sizes as Slurm writes them
 package batch

@@ -2,21 +2,16 @@ package batch
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"muster/cmd/internal/cli/lookup"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
-// Rules before version 5 look up no lists of numbers, and say only in words why a job waits or has
-// failed. This file makes up for that, also for the records that they have left in the history.
-// Released words never change, so they are safe to match here, and only here.
+// Rules before version 5 do not look up lists of numbers. This file makes up for that.
 
 // manyIDs is the number of ids from which one listing is cheaper than a search for each.
 const manyIDs = 20
@@ -96,60 +91,4 @@ func searchTasks(ctx context.Context, cluster *client.Cluster, numbers []uint64)
 			return tasks, err
 		}
 	}
-}
-
-// guessObstacle stands in for JobSummary.obstacle.
-func guessObstacle(reason string) musterv1.JobSummary_Obstacle {
-	switch {
-	case strings.HasPrefix(reason, "waits for the end of "):
-		return musterv1.JobSummary_OBSTACLE_DEPENDENCY
-	case strings.Contains(reason, "earlier job"):
-		return musterv1.JobSummary_OBSTACLE_TURN
-	}
-	return musterv1.JobSummary_OBSTACLE_ROOM
-}
-
-// hasUnclearFailure reports whether a summary leaves open if its exit code is the program's own, or
-// Muster's code for a time limit, a lost host or a signal.
-func hasUnclearFailure(job *musterv1.JobSummary) bool {
-	isAmbiguous := job.ExitCode == fsm.ExitTimeLimit || job.ExitCode == fsm.ExitHostFault || job.ExitCode > signalCodeBase
-	return isAmbiguous && job.Status == musterv1.Status_STATUS_FAILED && job.Failure == musterv1.Failure_FAILURE_UNSPECIFIED
-}
-
-// endOfProgram matches the cluster's words for an exit. A reason may also quote the program's
-// output, but only after those words, so the first match is the cluster's.
-var endOfProgram = regexp.MustCompile(`exited with code|was ended by|out of memory`)
-
-// guessFailure stands in for the field failure of a summary or a task. reason may be empty.
-func guessFailure(code uint32, reason string) musterv1.Failure {
-	const maxSignal = 64
-	switch words := endOfProgram.FindString(reason); {
-	case strings.HasPrefix(reason, "it waited for "):
-		return musterv1.Failure_FAILURE_DEPENDENCY
-	case words == "exited with code": // the code is the program's own
-	case words == "out of memory":
-		return musterv1.Failure_FAILURE_OUT_OF_MEMORY
-	case code == fsm.ExitTimeLimit:
-		return musterv1.Failure_FAILURE_TIME_LIMIT
-	case code == fsm.ExitHostFault:
-		return musterv1.Failure_FAILURE_HOST
-	case code > signalCodeBase && code <= signalCodeBase+maxSignal:
-		return musterv1.Failure_FAILURE_SIGNAL
-	}
-	return musterv1.Failure_FAILURE_EXIT
-}
-
-// failureOfCause stands in for WorldView.failure. cause may be nil.
-func failureOfCause(cause *musterv1.Cause) musterv1.Failure {
-	switch fault := cause.GetFault(); {
-	case fault == musterv1.Cause_FAULT_TIME_LIMIT:
-		return musterv1.Failure_FAILURE_TIME_LIMIT
-	case fault == musterv1.Cause_FAULT_HOST, fault == musterv1.Cause_FAULT_REGISTRY:
-		return musterv1.Failure_FAILURE_HOST
-	case strings.HasPrefix(cause.GetExit().GetFailure(), "out of memory"):
-		return musterv1.Failure_FAILURE_OUT_OF_MEMORY
-	case cause.GetExit().GetSignal() != 0:
-		return musterv1.Failure_FAILURE_SIGNAL
-	}
-	return musterv1.Failure_FAILURE_EXIT
 }

@@ -2,7 +2,6 @@ package batch
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -97,8 +96,7 @@ func (s *submission) readArray() (err error) {
 	}
 	s.array, err = parse.Array(setting.Value)
 	if err != nil {
-		_, why, _ := strings.Cut(err.Error(), `": `) // drops the flag and its quoted value
-		return setting.Errorf("Invalid job array specification: %s", why)
+		return setting.Errorf("Invalid job array specification: %s", withoutFlag(err))
 	}
 	ranges := s.array.Ranges
 	count := uint32(0)
@@ -267,7 +265,7 @@ func (s *submission) readEnvironment() error {
 	var err error
 	s.environment, err = client.NewScriptEnvironment(variables, []byte(s.script.Text))
 	if err != nil {
-		return errors.New(strings.Replace(err.Error(), "with --upload", "with '#MUSTER --upload DIR'", 1))
+		return withUploadLine(err)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -90,8 +91,7 @@ func (k *call) enter(ctx context.Context, cluster *client.Cluster, world string)
 			return batchnode.BeginVisit(ctx, &execTunnel{exec: running, world: world})
 		}
 		refusal := client.RefusalOf(err)
-		// The refusals about a rank differ only in their texts.
-		isStarting := refusal.GetField() == "rank" && strings.Contains(refusal.GetMessage(), "has not started yet")
+		isStarting := base.DetailOf(err).GetCode() == musterv1.Detail_CODE_RANK_NOT_STARTED
 		// An exec that was lost with its leader may be repeated, since a visit alone runs nothing.
 		mayBeElection := client.OutcomeUnknown(err) && time.Since(began) < k.Timeout
 		pause := min(firstPause+time.Since(began)/10, maxPause)
