@@ -294,7 +294,8 @@ func (r Rights) refuseAction(action string, role musterv1.Grant_Role) *musterv1.
 	case r.isKind(musterv1.Caller_KIND_NODE):
 		return notAllowed("cannot %s as %s: a node has no rights of its own", action, name)
 	case r.isKind(musterv1.Caller_KIND_PASS):
-		return notAllowed("cannot %s with the pass of %s; give the program a token in MUSTER_TOKEN_FILE", action, name)
+		refusal := notAllowed("cannot %s with the pass of %s; give the program a token in MUSTER_TOKEN_FILE", action, name)
+		return withDetail(refusal, musterv1.Detail_CODE_NEEDS_TOKEN)
 	case r.Role == roleUser: // with another role, the caller would cease to be a user
 		return notAllowed("cannot %s: %s is only %s; ask an operator", action, name, GrantText(r.Grant()))
 	case r.hasRole(role) || isOfGroup:
@@ -309,11 +310,13 @@ func notAllowed(format string, args ...any) *musterv1.Refusal {
 }
 
 func noWorld(name string) *musterv1.Refusal {
-	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name).GetRefusal()
+	refusal := refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name).GetRefusal()
+	return withDetail(refusal, musterv1.Detail_CODE_NO_SUCH_JOB, name)
 }
 
 func nameTaken(action, name string) *musterv1.Refusal {
-	return notAllowed("cannot %s %s: the name belongs to another team; choose another name", action, name)
+	refusal := notAllowed("cannot %s %s: the name belongs to another team; choose another name", action, name)
+	return withDetail(refusal, musterv1.Detail_CODE_NAME_OF_OTHER_TEAM, name)
 }
 
 // Reads and changes.
@@ -396,8 +399,9 @@ func (s *State) permitName(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.R
 	case q.GetLabelsOnly() || addsLabels:
 		return r.permitOwn("change", rec)
 	case r.Role == roleUser && !r.ownsWorld(rec):
-		return notAllowed("cannot create world %s: the name belongs to %s; choose another name",
+		refusal := notAllowed("cannot create world %s: the name belongs to %s; choose another name",
 			rec.World, cmp.Or(rec.Owner, "an operator"))
+		return withDetail(refusal, musterv1.Detail_CODE_NAME_OF_OTHER_OWNER, rec.World)
 	}
 	return nil
 }

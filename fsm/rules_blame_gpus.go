@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -186,16 +185,6 @@ func (s *State) explainFirstCause(w *world, rec *musterv1.WorldRecord, gpu *must
 	if w == nil && isProgramAtFault(old) && !isProgramAtFault(corrected) {
 		s.excuseEndedPart(rec)
 	}
-}
-
-// withCorrectedReason returns a copy of a condition whose reason quotes the corrected cause instead
-// of the old cause. The condition may be nil.
-func withCorrectedReason(condition *musterv1.Condition, old, corrected *musterv1.Cause) *musterv1.Condition {
-	condition = proto.CloneOf(condition)
-	if condition != nil && !strings.Contains(condition.Reason, corrected.Text) {
-		condition.Reason = clip(strings.Replace(condition.Reason, old.Text, corrected.Text, 1))
-	}
-	return condition
 }
 
 // noteGPUsLeftInTrouble records w as the last user of the GPUs of a place that it gives up, if it

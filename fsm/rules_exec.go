@@ -86,7 +86,11 @@ func (s *State) checkExec(w *world, q *musterv1.ExecRecord) *musterv1.Outcome {
 	if q.Rank != nil {
 		target := s.execTarget(w, q.GetRank(), featureExec)
 		if target.Problem != "" {
-			return s.refuseJobField(contradicts, "rank", "rank %d of world %s: %s", q.GetRank(), name, target.Problem)
+			out := s.refuseJobField(contradicts, "rank", "rank %d of world %s: %s", q.GetRank(), name, target.Problem)
+			if target.isStarting {
+				return refuseWith(out, musterv1.Detail_CODE_RANK_NOT_STARTED)
+			}
+			return out
 		}
 	}
 	return checkGeneration(w.rec, q.GetGeneration())
@@ -122,11 +126,13 @@ func (s *State) checkSSH(w *world, q *musterv1.ExecRecord) *musterv1.Outcome {
 // ExecTarget is a run beside which a command is to run.
 type ExecTarget struct {
 	Rank uint32
-	// Problem explains why no command can start there. If it is set, the fields below are empty.
+	// Problem explains why no command can start there. If it is set, the next three are empty.
 	Problem string
 	Order   uint64            // the spawn order of the run
 	Host    *musterv1.ProcRef // the host that runs the rank
 	Machine string            // the name of that host
+
+	isStarting bool // the only problem is that the rank has not started
 }
 
 // execTarget returns the run of a rank, or the problem that keeps a command from starting beside
@@ -148,6 +154,7 @@ func (s *State) execTarget(w *world, rank uint32, feature string) ExecTarget {
 				"or an older release", h.name)
 	case rec.assigned() != musterv1.Assignment_STATE_STARTED:
 		target.Problem = "it has not started yet; try again in a moment"
+		target.isStarting = true
 	default:
 		target.Order = rec.spawnedBy()
 		target.Host = s.hostRecord(h).ref()

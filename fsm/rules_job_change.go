@@ -65,7 +65,8 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 }
 
 func refuseNoJob(name string) *musterv1.Outcome {
-	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "job", "there is no job %s", name)
+	out := refuseField(musterv1.Reason_REASON_NOT_FOUND, "job", "there is no job %s", name)
+	return refuseWith(out, musterv1.Detail_CODE_NO_SUCH_JOB, name)
 }
 
 // changeJob makes the change of a request. It returns how many replicas, tasks or worlds that
@@ -363,13 +364,13 @@ func (s *State) runJobAgain(j *job, logins []*musterv1.ImageLogin) *musterv1.Out
 	if out != nil {
 		return out
 	}
-	if failure != "" {
+	if failure != nil {
 		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run job %s again before its dependency: %s",
-			j.name(), clipTo(failure, maxText/2))
+			j.name(), clipTo(failure.Reason, maxText/2))
 	}
 	s.addEnvironmentReference(signed.Spec) // This comes first, since dropJob may release the last other use.
 	s.dropJob(j, "was replaced")
-	s.createJob(spec, signed, terms, awaited, "")
+	s.createJob(spec, signed, terms, awaited, nil)
 	return nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -33,7 +32,7 @@ import (
 //
 // The third row includes a stop, but not a job that has itself waited in vain for a failure. For
 // example, job 2 awaits the failure of job 1, and job 3 that of job 2. If job 1 completes, both
-// others fail without running.
+// others fail without running, and their conditions have CODE_NOT_NEEDED.
 //
 // The job learns of each end in the entry in which that end happens. So it does not matter when the
 // record of the dependency is dropped. A part counts as ended only when no restart of its job can
@@ -110,6 +109,7 @@ func (s *State) endJob(j *job) {
 	s.setJobCondition(j, j.rec.End.Status, j.rec.End.Reason)
 	s.removeDependent(j)
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		rec.Condition.Detail = rec.End.Detail
 		rec.End = nil
 		rec.Episode = nil
 		rec.AwaitedNamesake = 0
@@ -191,23 +191,23 @@ func (r *role) countReplicas() *musterv1.RoleView {
 
 // Dependencies.
 
-// findDependencies returns the dependencies of a new job that are not satisfied yet. failure says
-// why the job can never start, and is empty if it can. An unknown name is refused.
+// findDependencies returns the dependencies of a new job that are not satisfied yet. failure is the
+// end of a job that can never start, and nil otherwise. An unknown name is refused.
 func (s *State) findDependencies(
 	spec *musterv1.JobSpec,
-) (awaited []*musterv1.JobRecord_Awaited, failure string, _ *musterv1.Outcome) {
+) (awaited []*musterv1.JobRecord_Awaited, failure *musterv1.Condition, _ *musterv1.Outcome) {
 	for i, d := range spec.After {
 		kind, a, condition := s.findDependency(d.Name, d.Generation)
 		if condition == nil {
-			return nil, "", refuseField(musterv1.Reason_REASON_NOT_FOUND, fmt.Sprintf("spec.after[%d]", i),
+			return nil, nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, fmt.Sprintf("spec.after[%d]", i),
 				"job %s cannot wait for %s: there is no such %s, or it was deleted; check the name",
 				spec.Job, d.Name, s.reworded("job or world", "job"))
 		}
 		if isFinal(condition.Status) {
-			if satisfiesDependency(d, condition) {
+			if s.satisfiesDependency(d, condition) {
 				continue
 			}
-			failure = cmp.Or(failure, whyDependencyFailed(kind, d, condition))
+			failure = cmp.Or(failure, s.failedByDependency(kind, d, condition))
 		}
 		a.Index = uint32(i)
 		awaited = append(awaited, a)
@@ -223,7 +223,7 @@ func (s *State) findDependency(
 	name string, wanted uint64,
 ) (kind string, _ *musterv1.JobRecord_Awaited, _ *musterv1.Condition) {
 	if j := s.visibleJob(s.entry.rights, name, wanted); j != nil {
-		return "job", &musterv1.JobRecord_Awaited{Generation: j.rec.Generation}, j.rec.Condition
+		return "job", &musterv1.JobRecord_Awaited{Generation: j.rec.Generation}, withGuessedDetail(j.rec.Condition)
 	}
 	p, isPart := s.visiblePart(s.entry.rights, name)
 	isWantedPart := isPart && (wanted == 0 || wanted == p.role.job.rec.Generation)
@@ -239,7 +239,11 @@ func (s *State) findDependency(
 		return s.jobText("world"), &musterv1.JobRecord_Awaited{Generation: rec.Generation}, rec.Condition
 	}
 	if past := s.findPast(s.entry.rights, name, wanted); past != nil {
-		return "job", &musterv1.JobRecord_Awaited{Generation: past.generation}, past.condition()
+		end := past.condition()
+		if past.kind != musterv1.JobSummary_KIND_WORLD {
+			end = withGuessedDetail(end)
+		}
+		return "job", &musterv1.JobRecord_Awaited{Generation: past.generation}, end
 	}
 	return "", nil, nil
 }
@@ -273,29 +277,36 @@ func isFinal(status musterv1.Status) bool {
 }
 
 // satisfiesDependency reports whether a dependency has ended in the way that d requires.
-func satisfiesDependency(d *musterv1.Dependency, end *musterv1.Condition) bool {
+func (s *State) satisfiesDependency(d *musterv1.Dependency, end *musterv1.Condition) bool {
 	hasCompleted := end.Status == musterv1.Status_STATUS_COMPLETED
 	if d.OnlyFailure {
 		// A job that its own dependency has kept from running has no failure to react to. So a chain
 		// of such jobs ends with the first one that completes.
-		wasNotNeeded := strings.HasPrefix(end.Reason, awaitedFailure)
-		return !hasCompleted && !wasNotNeeded
+		return !hasCompleted && !s.wasNotNeeded(end)
 	}
 	return d.AnyEnd || hasCompleted
 }
 
-// awaitedFailure begins the reason of a job that has waited in vain for a failure.
-const awaitedFailure = "it waited for a failure of "
+// wasNotNeeded reports whether an end is that of a job that has waited in vain for a failure.
+func (s *State) wasNotNeeded(end *musterv1.Condition) bool {
+	if !s.follows(factsHaveCodes) {
+		return saysNotNeeded(end)
+	}
+	return end.Detail.GetCode() == musterv1.Detail_CODE_NOT_NEEDED
+}
 
-// whyDependencyFailed returns the reason of a job that fails because an end does not satisfy d.
-func whyDependencyFailed(kind string, d *musterv1.Dependency, end *musterv1.Condition) string {
-	if d.OnlyFailure && end.Status == musterv1.Status_STATUS_COMPLETED {
-		return fmt.Sprintf(awaitedFailure+"%s %s, which has completed", kind, d.Name)
+// failedByDependency returns the end of a job that fails because another end does not satisfy d.
+func (s *State) failedByDependency(kind string, d *musterv1.Dependency, end *musterv1.Condition) *musterv1.Condition {
+	if !d.OnlyFailure {
+		return failed(fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end.Status), end.Reason))
 	}
-	if d.OnlyFailure {
-		return fmt.Sprintf(awaitedFailure+"%s %s, which did not have to run", kind, d.Name)
+	how := "did not have to run"
+	if end.Status == musterv1.Status_STATUS_COMPLETED {
+		how = "has completed"
 	}
-	return fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end.Status), end.Reason)
+	failure := failed(fmt.Sprintf("it waited for a failure of %s %s, which %s", kind, d.Name, how))
+	failure.Detail = s.detail(musterv1.Detail_CODE_NOT_NEEDED)
+	return failure
 }
 
 // whyJobWaits returns the reason of a job that is Pending because of its dependencies.
@@ -323,8 +334,8 @@ func (s *State) reportEndToDependents(kind string, generation uint64, partName s
 			return a.Generation == generation && j.awaitedPart(a) == partName
 		})
 		d := j.rec.Spec.After[j.rec.Awaited[i].Index]
-		if !satisfiesDependency(d, end) {
-			s.endJobLater(j, failed(whyDependencyFailed(kind, d, end)))
+		if !s.satisfiesDependency(d, end) {
+			s.endJobLater(j, s.failedByDependency(kind, d, end))
 			continue
 		}
 		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Awaited = slices.Delete(rec.Awaited, i, i+1) })
@@ -363,8 +374,10 @@ func (s *State) conditionOfPart(p jobPart) *musterv1.Condition {
 	switch {
 	case !p.exists() && !p.hasWorld():
 		return stoppedCondition("its role has fewer replicas now")
-	case o.kind == noOutcome && j.hasEnded() && strings.HasPrefix(j.rec.Condition.Reason, awaitedFailure):
-		return stoppedCondition(j.rec.Condition.Reason) // satisfiesDependency looks for this text
+	case o.kind == noOutcome && j.hasEnded() && s.wasNotNeeded(withGuessedDetail(j.rec.Condition)):
+		end := stoppedCondition(j.rec.Condition.Reason)
+		end.Detail = s.detail(musterv1.Detail_CODE_NOT_NEEDED)
+		return end
 	case o.kind == noOutcome && j.hasEnded():
 		return stoppedCondition(fmt.Sprintf("job %s has ended without it: %s", j.name(), j.rec.Condition.Reason))
 	case o.kind == noOutcome:

@@ -177,9 +177,10 @@ func checkSameJob(j *job, spec *musterv1.JobSpec) *musterv1.Outcome {
 		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
 			"job %s is stopping: wait until it has ended, then replace it", spec.Job)
 	case !proto.Equal(j.rec.Spec, spec):
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.job",
+		out := refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.job",
 			"job %s exists (generation %d) and differs: stop and replace it, or choose another name",
 			spec.Job, j.rec.Generation)
+		return refuseWith(out, musterv1.Detail_CODE_SPEC_DIFFERS, spec.Job)
 	}
 	return nil
 }
@@ -217,11 +218,11 @@ func (r Rights) signJob(spec *musterv1.JobSpec) *musterv1.WorldRecord {
 }
 
 // createJob adds a job with the caller's team and the owner of signed. Its worlds are created when
-// it is settled. awaited and failure come from findDependencies. If failure is not empty, a
+// it is settled. awaited and failure come from findDependencies. If failure is not nil, a
 // dependency has already ended in the wrong way, and the job fails without creating a world.
 func (s *State) createJob(
 	spec *musterv1.JobSpec, signed *musterv1.WorldRecord, terms *musterv1.JobRecord_Terms,
-	awaited []*musterv1.JobRecord_Awaited, failure string,
+	awaited []*musterv1.JobRecord_Awaited, failure *musterv1.Condition,
 ) *job {
 	s.core.Generation++
 	rec := &musterv1.JobRecord{
@@ -258,8 +259,8 @@ func (s *State) createJob(
 	s.addDependent(j)
 	s.emitJob(j, 0, rec.Condition.Reason)
 	s.touchJob(j)
-	if failure != "" {
-		s.endJobLater(j, failed(failure))
+	if failure != nil {
+		s.endJobLater(j, failure)
 	}
 	return j
 }
@@ -289,11 +290,16 @@ func (s *State) checkJobNames(spec *musterv1.JobSpec, replaced *job, replaceEnde
 	if name == "" {
 		return nil
 	}
-	if !s.coversName(s.entry.rights, name) {
+	isOfOtherTeam := !s.coversName(s.entry.rights, name)
+	if isOfOtherTeam {
 		holder = "another team"
 	}
-	return refuseField(musterv1.Reason_REASON_ALREADY_EXISTS, "spec.job",
+	out := refuseField(musterv1.Reason_REASON_ALREADY_EXISTS, "spec.job",
 		"cannot submit job %s: it needs the name %s, which belongs to %s; choose another name", spec.Job, name, holder)
+	if isOfOtherTeam {
+		return refuseWith(out, musterv1.Detail_CODE_NAME_OF_OTHER_TEAM, name)
+	}
+	return out
 }
 
 // takenName returns a taken name that a new job needs, and describes its holder. Both are empty if
@@ -551,8 +557,9 @@ func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv
 	if j := s.job(name); j != nil {
 		rec := j.asWorld()
 		if !r.mayChange(rec) {
-			return notAllowed("cannot submit job %s: the name belongs to %s; choose another name",
+			refusal := notAllowed("cannot submit job %s: the name belongs to %s; choose another name",
 				name, cmp.Or(j.rec.Owner, "an operator"))
+			return withDetail(refusal, musterv1.Detail_CODE_NAME_OF_OTHER_OWNER, name)
 		}
 		// The answer to a repeated submission would confirm a guess of a private spec.
 		if !j.hasEnded() && r.PermitPrivate("submit", rec) != nil {
@@ -600,15 +607,6 @@ func (j *job) asWorld() *musterv1.WorldRecord {
 		Totals:      j.rec.Totals, // for the submitter
 		Spec:        &musterv1.WorldSpec{Environment: j.rec.Spec.Environment, Private: j.isPrivate()},
 	}
-}
-
-// rewordForJob changes the refusal of a rule about worlds so that it speaks of a job. The refusal
-// may be nil.
-func rewordForJob(refusal *musterv1.Refusal) *musterv1.Refusal {
-	if refusal != nil {
-		refusal.Message = strings.Replace(refusal.Message, " world ", " job ", 1)
-	}
-	return refusal
 }
 
 // seesJob reports whether the caller may read a generation of a job. A pass reads only its own job.

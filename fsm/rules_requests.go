@@ -60,7 +60,7 @@ func (s *State) once(meta *musterv1.RequestMeta, body proto.Message, apply func(
 		}
 		return overShare
 	}
-	outcome := apply()
+	outcome := s.withoutEarlyDetail(apply())
 	asksForRetry := outcome.GetRefusal().GetReason() == musterv1.Reason_REASON_DROPPED
 	if !asksForRetry {
 		s.rememberRequest(meta.GetId(), sum, outcome, number)

@@ -529,7 +529,7 @@ func (s *State) drainedHost(w *world) *host {
 func (s *State) beginPause(w *world) {
 	pause := time.Duration(w.rec.PausedUntilNs - s.core.ClockNs)
 	reason := fmt.Sprintf("attempt %d begins after a pause of %v", w.rec.Attempt, pause)
-	s.setCondition(w, musterv1.Status_STATUS_RESTARTING, reason)
+	s.setDetailedCondition(w, musterv1.Status_STATUS_RESTARTING, reason, s.detail(musterv1.Detail_CODE_PAUSES))
 	s.reportTimer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
 	s.updateWaiting(w)
 	s.giveUpHostsForPause(w, int64(pause))

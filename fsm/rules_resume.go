@@ -3,6 +3,8 @@ package fsm
 import (
 	"cmp"
 
+	"google.golang.org/protobuf/proto"
+
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -37,5 +39,11 @@ func (s *State) requeueToResume(w *world, q *musterv1.RestartRequest) bool {
 	if !s.follows(programsMayResume) || !q.GetResume().GetFreshTime() || !runs {
 		return false
 	}
-	return s.requeue(w, cmp.Or(s.entry.caller, "its program")+" asked for a fresh time limit")
+	requeued := s.requeue(w, cmp.Or(s.entry.caller, "its program")+" asked for a fresh time limit")
+	if requeued && w.rec.FirstCause != nil && s.follows(factsHaveCodes) {
+		cause := proto.CloneOf(w.rec.FirstCause)
+		cause.Detail = s.detail(musterv1.Detail_CODE_FRESH_TIME)
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.FirstCause = cause })
+	}
+	return requeued
 }

@@ -366,7 +366,8 @@ func (r Rights) permitOwn(verb string, rec *musterv1.WorldRecord) *musterv1.Refu
 		return notAllowed("cannot %s world %s: it has no owner, and a user changes only its own worlds; ask an operator",
 			verb, rec.World)
 	}
-	return notAllowed("cannot %s world %s: it belongs to %s; ask its owner or an operator", verb, rec.World, rec.Owner)
+	refusal := notAllowed("cannot %s world %s: it belongs to %s; ask its owner or an operator", verb, rec.World, rec.Owner)
+	return withDetail(refusal, musterv1.Detail_CODE_NAME_OF_OTHER_OWNER, rec.World)
 }
 
 // permitActAs refuses all but the owner of a world with a Unix user or a submitted environment.

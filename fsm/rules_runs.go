@@ -252,6 +252,8 @@ func (s *State) exitsToStore(
 	causeExit = clipExit(reported, maxLines)
 	exit = clipExit(reported, maxText)
 	exit.Usage = s.keptUsage(reported)
+	exit.OutOfMemory = s.reportsLackOfMemory(reported)
+	causeExit.OutOfMemory = exit.OutOfMemory
 	if refused && s.follows(unwellHostsAreSetAside) { // the host is at fault, and not the program
 		exit.Lost = true
 		causeExit.Lost = true

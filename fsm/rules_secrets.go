@@ -368,8 +368,9 @@ func (r Rights) PermitPrivate(verb string, rec *musterv1.WorldRecord) *musterv1.
 }
 
 func privateNameTaken(action string, rec *musterv1.WorldRecord) *musterv1.Refusal {
-	return notAllowed("cannot %s %s: the name belongs to a private job of %s; choose another name",
+	refusal := notAllowed("cannot %s %s: the name belongs to a private job of %s; choose another name",
 		action, rec.World, rec.Owner)
+	return withDetail(refusal, musterv1.Detail_CODE_NAME_OF_OTHER_OWNER, rec.World)
 }
 
 // withoutPrivateFailure returns the exit of a rank as the rules take it. In a private world, the
@@ -385,22 +386,13 @@ func (s *State) withoutPrivateFailure(w *musterv1.WorldRecord, exit *musterv1.Ex
 	}
 	exit = proto.CloneOf(exit)
 	exit.LastLines = strings.TrimPrefix(strings.TrimRight(exit.LastLines, "\n")+"\nmuster: "+exit.Failure, "\n")
-	if s.follows(lackOfMemoryIsPublic) && strings.HasPrefix(exit.Failure, outOfMemory) {
+	lackedMemory := s.reportsLackOfMemory(exit) || saysOutOfMemory(exit.Failure)
+	if s.follows(lackOfMemoryIsPublic) && lackedMemory {
 		exit.Failure = outOfMemory + "the details are private"
 	} else {
 		exit.Failure = privateReason
 	}
 	return exit
-}
-
-// reportedFailure returns the failure of an exit, also if withoutPrivateFailure has moved it.
-// So the result may be private. exit may be nil.
-func reportedFailure(exit *musterv1.Exit) string {
-	if exit.GetFailure() != privateReason {
-		return exit.GetFailure()
-	}
-	lastLine := exit.LastLines[strings.LastIndexByte(exit.LastLines, '\n')+1:]
-	return strings.TrimPrefix(lastLine, "muster: ")
 }
 
 // quotableExit returns the part of an exit that a sentence may quote. For a private world, that

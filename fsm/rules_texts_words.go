@@ -43,28 +43,6 @@ func (s *State) refuseJobField(reason musterv1.Reason, field, format string, arg
 	return refuseField(reason, field, "%s", s.jobText(format, args...))
 }
 
-// phrasesOnRights are the further words of refusals for lack of rights. Each has a space, so it is
-// no part of a name.
-var phrasesOnRights = strings.NewReplacer(
-	"own worlds; ask", "own jobs; ask", "read worlds", "read jobs", "into worlds", "into jobs", "upload of a world", "upload of a job",
-	"you created it", "you submitted it", "root; create it again", "root; submit it again",
-)
-
-// rewordLackOfRights changes a refusal such as "cannot stop world x: …", which may be nil.
-func (s *State) rewordLackOfRights(refusal *musterv1.Refusal) *musterv1.Refusal {
-	if refusal == nil || !s.follows(textsSpeakOfJobs) {
-		return refusal
-	}
-	action, rest, namesWorld := strings.Cut(refusal.Message, " world ")
-	followsName := strings.Contains(action, ":") || strings.HasSuffix(action, " job")
-	isForMember := action == "cannot join" || action == "cannot reserve"
-	if namesWorld && !followsName && !isForMember {
-		refusal.Message = action + " job " + rest
-	}
-	refusal.Message = phrasesOnRights.Replace(refusal.Message)
-	return refusal
-}
-
 // reworded returns the form of a stored text, or of its format, that the present rules use.
 func (s *State) reworded(older, present string) string {
 	if !s.follows(textsSpeakOfJobs) {

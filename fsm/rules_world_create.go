@@ -200,9 +200,10 @@ func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.
 	} else {
 		requested := s.withUlimitsOf(w.rec.Spec, specAsStored(u.Spec))
 		if field := firstDifferingField(w.rec.Spec, requested); field != "" {
-			return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
+			out := s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
 				"world %s exists (generation %d) and differs in its %s: stop and replace it, or ask for the %s that it has",
 				name, w.rec.Generation, field, field)
+			return refuseWith(out, musterv1.Detail_CODE_SPEC_DIFFERS, name)
 		}
 	}
 	if u.LabelRevision != 0 && u.LabelRevision != w.rec.LabelRevision {

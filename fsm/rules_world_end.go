@@ -131,7 +131,8 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 			}
 		}
 		if deleted == 0 {
-			return s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
+			out := s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
+			return refuseWith(out, musterv1.Detail_CODE_NO_SUCH_JOB, name)
 		}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_DeleteWorld{DeleteWorld: &musterv1.DeleteWorldResponse{
 			Generations: deleted, Number: s.core.Number,
@@ -161,5 +162,6 @@ func (s *State) refuseNoWorld(name string) *musterv1.Outcome {
 			name, StatusName(old.Condition.Status), old.Generation,
 			s.reworded("create it again with `replace ended`", "'muster again' repeats it"))
 	}
-	return s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
+	out := s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
+	return refuseWith(out, musterv1.Detail_CODE_NO_SUCH_JOB, name)
 }

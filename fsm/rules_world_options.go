@@ -328,13 +328,12 @@ func (s *State) noteLogFile(w *world, rec *record, why string) {
 	if why == "" || !(hasLogFile || isBatchJob) {
 		return
 	}
-	attemptPrefix := fmt.Sprintf("in attempt %d, ", w.rec.Attempt)
-	if strings.HasPrefix(w.rec.LogFileNote, attemptPrefix) { // This attempt has its note.
+	if hasLogFileNote(w.rec) {
 		return
 	}
 	kind := "log file"
 	file, errorFile := s.outputFilesOf(w, rec.rank)
-	if rest, isOfStderr := strings.CutPrefix(why, stderrPrefix); isOfStderr && errorFile != "" {
+	if rest, isOfStderr := cutStderrPrefix(why); isOfStderr && errorFile != "" {
 		kind, file, why = "error file", errorFile, rest
 	}
 	if w.isPrivate() {
@@ -345,7 +344,12 @@ func (s *State) noteLogFile(w *world, rec *record, why string) {
 	}
 	text := fmt.Sprintf("rank %d on %s could not write its %s %s: %s; `muster logs` has the output",
 		rec.rank, rec.machine(), kind, clipTo(file, maxText/2), clipTo(w.quoteReason(why), MaxLogFileError))
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LogFileNote = clip(attemptPrefix + text) })
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.LogFileNote = clip(fmt.Sprintf("in attempt %d, %s", rec.Attempt, text))
+		if s.follows(factsHaveCodes) {
+			rec.LogFileNoteAttempt = new(rec.Attempt)
+		}
+	})
 	if r, _ := s.roleOf(w.rec); r != nil && r.job.rec.LogFileNote == "" {
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.LogFileNote = clip(w.rec.World + ": " + text) })
 	}

@@ -243,6 +243,11 @@ func (s *State) settleUseOfHosts(w *world) {
 
 // setCondition gives w a new status, and emits the event of that change.
 func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
+	s.setDetailedCondition(w, status, reason, nil)
+}
+
+// setDetailedCondition is setCondition for a reason that has a code.
+func (s *State) setDetailedCondition(w *world, status musterv1.Status, reason string, detail *musterv1.Detail) {
 	was := w.rec.Condition
 	wasQueued := s.isQueuedAgain(w.rec)
 	if status == musterv1.Status_STATUS_STARTING && was.WasLive {
@@ -265,6 +270,7 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 			SinceNs:     s.core.ClockNs,
 			SinceUnixMs: s.entry.wallMs,
 			Reason:      clip(reason),
+			Detail:      detail,
 			WasLive:     isLive || wasLiveInAttempt,
 		}
 		// The start timeout keeps running while the world changes between Starting and Unhealthy.
@@ -290,6 +296,7 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 		Generation: w.rec.Generation,
 		Status:     status,
 		Text:       reason,
+		Detail:     detail,
 	})
 }
 

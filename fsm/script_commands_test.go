@@ -345,7 +345,7 @@ func (s *script) report(names []string, o options) *musterv1.ReportBatch {
 }
 
 func (s *script) stop(names []string, o options) *musterv1.StopRequest {
-	q := &musterv1.StopRequest{Meta: s.meta(o), ProcTimeoutNs: o.duration("timeout"), Reason: o["reason"]}
+	q := &musterv1.StopRequest{Meta: s.meta(o), ProcTimeoutNs: o.duration("timeout"), Reason: strings.ReplaceAll(o["reason"], "+", " ")}
 	if len(names) == 1 && names[0] == "everything" {
 		q.Everything = true
 	} else {

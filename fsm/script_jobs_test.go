@@ -39,7 +39,7 @@ func (s *script) jobCommand(words []string) proto.Message {
 	q := &musterv1.ChangeJobRequest{Meta: s.meta(o), Job: args[1], Generation: o.number("generation", 0)}
 	switch args[0] {
 	case "stop":
-		q.Change = &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{Reason: o["reason"]}}
+		q.Change = &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{Reason: strings.ReplaceAll(o["reason"], "+", " ")}}
 	case "scale":
 		q.Change = &musterv1.ChangeJobRequest_Scale_{Scale: &musterv1.ChangeJobRequest_Scale{Role: o["role"], Replicas: atou(args[2])}}
 	case "repeat":

@@ -8,7 +8,6 @@ import (
 	"iter"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -105,22 +104,34 @@ func (s *System) Waiting() []scheduler.TeamQueue {
 
 // ExplainQueue returns a note on the turn of a waiting world; empty unless this node leads and has
 // it in its queue.
+//
+// Deprecated: Use [System.ExplainTurn], whose callers need not search the note.
 func (s *System) ExplainQueue(ctx context.Context, generation uint64) string {
+	note, _ := s.ExplainTurn(ctx, generation)
+	return note
+}
+
+// ExplainTurn returns the fields queue_note and team_limit of an ExplainResponse. Both are empty
+// unless this node leads and has the world in its queue.
+func (s *System) ExplainTurn(ctx context.Context, generation uint64) (note, teamLimit string) {
 	l, err := s.admitted()
 	if err != nil || !l.schedules {
-		return ""
+		return "", ""
 	}
 	plan, _ := l.currentPlan(ctx) // an earlier turn is better than none
 	i, isQueued := l.indexQueue(plan).worlds[generation]
 	if !isQueued {
-		return ""
+		return "", ""
 	}
-	why, _, _ := strings.Cut(plan.Why(i), "; see `muster explain") // the reader is there
-	note := fmt.Sprintf("it is number %d of %d in the queue: %s", i+1, len(plan.Queue), why)
+	why := withoutReference(plan.Why(i)) // the reader is there
+	note = fmt.Sprintf("it is number %d of %d in the queue: %s", i+1, len(plan.Queue), why)
 	if startsNs, _ := plan.Queue[i].Reservation(); startsNs != 0 {
 		note += fmt.Sprintf("; it starts within %v", time.Duration(max(startsNs-l.clock.NowNs(), 0)).Round(time.Second))
 	}
-	return note
+	if plan.IsLimited(i) {
+		teamLimit = withoutAdvice(why)
+	}
+	return note, teamLimit
 }
 
 // AwaitDecision waits until the scheduler has placed or postponed a world that was just created. It

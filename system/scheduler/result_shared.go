@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"strings"
 	"sync"
 	"sync/atomic"
 	"unique"
@@ -78,21 +77,20 @@ func (r *Result) sharedExplanation(i int) *explanation {
 	return e
 }
 
+// IsLimited reports whether Why(i) describes a limit of the team or of the user.
+func (r *Result) IsLimited(i int) bool {
+	why := r.Queue[i].reason
+	impossible, _ := r.explain(i).impossible()
+	if impossible != "" || why == nil {
+		return false
+	}
+	return why.kind == overLimit || why.kind == isBehindInTeam || why.kind == isBehindOwn
+}
+
 func (r *Result) newExplanation(i int) *explanation {
 	e := &explanation{}
 	e.impossible = sync.OnceValues(func() (string, bool) { return r.composeImpossible(i) })
 	e.why = sync.OnceValue(func() string { return r.composeWhy(i, e) })
 	e.shortage = sync.OnceValues(func() (musterv1.JobSummary_Shortage, string) { return r.findShortage(i, e) })
 	return e
-}
-
-// withOwnName adapts a shared text to w: a reference to `muster explain` at its end must name w.
-// The members of a gang all get the same text.
-func (w Waiting) withOwnName(text string) string {
-	const reference = "; see `muster explain "
-	start, _, hasReference := strings.Cut(text, reference)
-	if !hasReference || (w.reason != nil && w.reason.together != nil) {
-		return text
-	}
-	return start + reference + w.Record().World + "`"
 }

@@ -42,6 +42,15 @@ type Rank struct {
 	unchecked, portDue bool
 	endFetch           *context.CancelFunc // set when the check begins; a func would not be comparable
 	announced          *musterv1.Excerpt   // see AnnounceOutput
+
+	stopOrder *musterv1.StopRankOrder
+}
+
+// StopOrder returns the cluster's latest order to stop the run, or nil. It must not be changed.
+func (r *Rank) StopOrder() *musterv1.StopRankOrder {
+	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
+	return r.stopOrder
 }
 
 // waits reports whether the run has still to be spawned. host.mu must be held.

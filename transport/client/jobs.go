@@ -167,7 +167,7 @@ func (c *Cluster) WaitJob(ctx context.Context, job string, generation uint64, un
 		case len(read.Jobs) == 0 && generation != 0:
 			return last, notFound("job %s (generation %d) is gone: it was deleted or replaced, or never submitted", job, generation)
 		case len(read.Jobs) == 0:
-			return nil, notFound("there is no job %s: it was never submitted, or was deleted", job)
+			return nil, noSuchJob(job, ": it was never submitted, or was deleted")
 		}
 		last, generation = read.Jobs[0], read.Jobs[0].GetGeneration()
 		switch holds, possible := until.check(&musterv1.WorldView{Condition: last.GetCondition()}); {

@@ -88,9 +88,9 @@ func (c *Cluster) WaitWorld(ctx context.Context, world string, generation uint64
 				return now, &Missed{Until: until, World: now}
 			}
 		case generation != 0:
-			return nil, notFound("there is no job %s of generation %d: it was never created, or was deleted", world, generation)
+			return nil, noSuchJob(world, fmt.Sprintf(" of generation %d: it was never created, or was deleted", generation))
 		case until != UntilLive:
-			return nil, notFound("there is no job %s: it was never created, or was deleted", world)
+			return nil, noSuchJob(world, ": it was never created, or was deleted")
 		}
 		if pause.wait(ctx) != nil {
 			return last, waitError(notYet(world, last, until), contextError(ctx))
@@ -158,6 +158,15 @@ func hasEnded(world *musterv1.WorldView) bool {
 }
 
 func waitError(causes ...error) error { return &Error{Op: "wait", causes: causes} }
+
+// noSuchJob ends the wait for an unknown job. suffix continues the message after the name.
+func noSuchJob(name, suffix string) error {
+	refusal := &musterv1.Refusal{
+		Reason: musterv1.Reason_REASON_NOT_FOUND, Message: "there is no job " + name + suffix,
+		Detail: &musterv1.Detail{Code: musterv1.Detail_CODE_NO_SUCH_JOB, Args: []string{name}},
+	}
+	return &Error{Op: "wait", Refusal: refusal, causes: []error{rpcstatus.Error(refusal)}}
+}
 
 func notFound(format string, args ...any) error {
 	err := rpcstatus.New(musterv1.Reason_REASON_NOT_FOUND, format, args...)

@@ -11,8 +11,6 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/form"
-	"muster/transport/rpcstatus"
 )
 
 // Answers about a batch job advise what sbatch takes: see form.BatchAdvice. The servers reword
@@ -54,37 +52,6 @@ func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServ
 // AdviseEvents replaces each event that advises a batch job by a copy in the terms of sbatch.
 func (s *Server) AdviseEvents(events []*musterv1.Event) { adviseEach(s, events) }
 
-// advisedRefusal rewords the refusal to repeat, requeue or change a job, if it names a flag.
-func (s *Server) advisedRefusal(req any, err error) error {
-	refusal := rpcstatus.Refusal(err)
-	if refusal.GetReason() != musterv1.Reason_REASON_CONTRADICTS || !strings.Contains(refusal.Message, "--") {
-		return err
-	}
-	var job *musterv1.JobSummary
-	switch q := req.(type) {
-	case *musterv1.UpsertWorldRequest:
-		if q.Again { // otherwise a job of that name is another one
-			job = s.summaryOf(q.GetSpec().GetWorld(), q.EndedGeneration)
-		}
-	case *musterv1.ChangeJobRequest:
-		job = s.summaryOf(q.Job, q.Generation)
-	case *musterv1.RestartRequest:
-		if q.Requeue {
-			job = s.summaryOf(q.World, 0)
-		}
-	}
-	caller, _ := fsm.LabelValue(job.GetLabels(), fsm.AttendedLabel)
-	switch {
-	case refusal.Field == "requeue" && whyNotAgain[caller] != "":
-		refusal.Message = fmt.Sprintf("cannot requeue job %s: %s", job.Job, whyNotAgain[caller])
-	case s.isOfBatchJob(job):
-		refusal.Message = form.BatchAdvice(refusal.Message)
-	default:
-		return err
-	}
-	return rpcstatus.Error(refusal)
-}
-
 // summaryOf returns the job that a name or a number means, or nil. Generation 0 is the latest.
 func (s *Server) summaryOf(name string, generation uint64) *musterv1.JobSummary {
 	var found *musterv1.FindJobResponse
@@ -110,7 +77,7 @@ func adviseRows[V proto.Message](s *Server, rows []V) {
 				return
 			}
 			if reworded[*text] == "" {
-				reworded[*text] = form.BatchAdvice(*text)
+				reworded[*text] = batchAdvice(*text)
 			}
 			*text = reworded[*text]
 		})
@@ -125,7 +92,7 @@ func advised[V proto.Message](s *Server, view V) V {
 		return view
 	}
 	view = proto.CloneOf(view)
-	visitTexts(view, func(text *string) { *text = form.BatchAdvice(*text) })
+	visitTexts(view, func(text *string) { *text = batchAdvice(*text) })
 	return view
 }
 
@@ -175,6 +142,8 @@ func visitTexts(view proto.Message, visit func(*string)) {
 		visitTexts(v.World, visit)
 		visitAll(v.Procs, visit)
 		visitAll(v.Events, visit)
+		visit(&v.QueueNote)
+		visit(&v.TeamLimit)
 		for i := range v.Notes {
 			visit(&v.Notes[i])
 		}
@@ -217,19 +186,5 @@ func visitTexts(view proto.Message, visit func(*string)) {
 func visitAll[V proto.Message](views []V, visit func(*string)) {
 	for _, view := range views {
 		visitTexts(view, visit)
-	}
-}
-
-// visitFailure also finds the failure of a private job, which the rules add to its last lines.
-func visitFailure(exit *musterv1.Exit, visit func(*string)) {
-	visit(&exit.Failure)
-	start := strings.LastIndexByte(exit.LastLines, '\n') + 1
-	line := exit.LastLines[start:]
-	if !strings.HasSuffix(exit.Failure, "private") || !strings.HasPrefix(line, "muster: ") {
-		return
-	}
-	visit(&line)
-	if line != exit.LastLines[start:] { // an unchanged exit may belong to the state
-		exit.LastLines = exit.LastLines[:start] + line
 	}
 }

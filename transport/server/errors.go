@@ -59,6 +59,22 @@ func result[T any](out *musterv1.Outcome, err error, get func(*musterv1.Outcome)
 	return get(out), nil
 }
 
+// noSuchJob refuses an unknown job. suffix continues the message after the name.
+func noSuchJob(field, name, suffix string) error {
+	return rpcstatus.Error(&musterv1.Refusal{
+		Reason: musterv1.Reason_REASON_NOT_FOUND, Field: field, Message: "there is no job " + name + suffix,
+		Detail: &musterv1.Detail{Code: musterv1.Detail_CODE_NO_SUCH_JOB, Args: []string{name}},
+	})
+}
+
+func noSuchRank(job string, rank uint32) error {
+	return rpcstatus.Error(&musterv1.Refusal{
+		Reason: musterv1.Reason_REASON_NOT_FOUND, Field: "rank",
+		Message: fmt.Sprintf("nothing is known of rank %d of job %s: there is no such job, or it has no such rank", rank, job),
+		Detail:  &musterv1.Detail{Code: musterv1.Detail_CODE_NO_SUCH_RANK, Args: []string{job}},
+	})
+}
+
 func notFound(field, format string, args ...any) error {
 	return rpcstatus.Error(&musterv1.Refusal{Reason: musterv1.Reason_REASON_NOT_FOUND, Field: field, Message: fmt.Sprintf(format, args...)})
 }

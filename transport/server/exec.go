@@ -208,7 +208,7 @@ func (s *Server) admitExec(ctx context.Context, q *musterv1.ExecRequest) (genera
 		}
 	}); err != nil || refusal != nil {
 		if refusal != nil && s.isBatchWorld(record.World, record.Generation) {
-			refusal.Message = form.BatchAdvice(refusal.Message)
+			refusal.Message = batchAdvice(refusal.Message)
 		}
 		return 0, 0, nil, notStarted(cmp.Or(err, rpcstatus.Error(refusal)))
 	}

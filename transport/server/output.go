@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -96,7 +95,7 @@ func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation ui
 		rec := st.Record(r, q.GetWorld(), generation) // a cursor may name another generation than the request
 		refusal := r.PermitPrivate(action, rec)
 		if refusal != nil {
-			refusal.Message = strings.Replace(refusal.Message, " of world ", " of job ", 1)
+			refusal.Message = rewordForJob(refusal.Message)
 		}
 		return rec, refusal
 	})
@@ -107,7 +106,7 @@ func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation ui
 	case world == nil && generation != 0:
 		return nil, nil, notFound("generation", "there is no generation %d of job %s", generation, q.GetWorld())
 	case world == nil:
-		return nil, nil, notFound("world", "there is no job %s", q.GetWorld())
+		return nil, nil, noSuchJob("world", q.GetWorld(), "")
 	case !fsm.HasRank(world.Spec, q.GetRank()):
 		return nil, nil, notFound("rank", "job %s has no rank %d", q.GetWorld(), q.GetRank())
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -64,9 +65,9 @@ func (v *systemService) Ranks(ctx context.Context, q *musterv1.RanksRequest) (*m
 	case err != nil:
 		return nil, err
 	case roll == nil && q.GetGeneration() != 0:
-		return nil, notFound("generation", "there is no job %s of generation %d", q.GetWorld(), q.GetGeneration())
+		return nil, noSuchJob("generation", q.GetWorld(), fmt.Sprint(" of generation ", q.GetGeneration()))
 	case roll == nil:
-		return nil, notFound("world", "there is no job %s", q.GetWorld())
+		return nil, noSuchJob("world", q.GetWorld(), "")
 	}
 	for roll.More() {
 		if err := v.s.steps(ctx)(func(st *fsm.State) { st.ContinueRoll(roll) }); err != nil {
@@ -146,10 +147,10 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 		return nil, err
 	}
 	if resp == nil && q.GetOneRank() {
-		return nil, notFound("rank", "nothing is known of rank %d of job %s: there is no such job, or it has no such rank", q.GetRank(), q.GetWorld())
+		return nil, noSuchRank(q.GetWorld(), q.GetRank())
 	}
 	if resp == nil {
-		return nil, notFound("world", "there is no job %s; see 'muster jobs --all'", q.GetWorld())
+		return nil, noSuchJob("world", q.GetWorld(), "; see 'muster jobs --all'")
 	}
 	for q.Stale = true; next != 0; {
 		if ctx.Err() != nil {
@@ -160,8 +161,9 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 		}
 	}
 	if resp.MissingPlaces > 0 {
-		if note := v.s.cfg.System.ExplainQueue(ctx, resp.World.GetGeneration()); note != "" {
-			resp.Notes = append(slices.DeleteFunc(resp.Notes, func(vaguer string) bool { return vaguer == "it "+fsm.WaitsForTurn }), note)
+		resp.QueueNote, resp.TeamLimit = v.s.cfg.System.ExplainTurn(ctx, resp.World.GetGeneration())
+		if resp.QueueNote != "" {
+			resp.Notes = append(slices.DeleteFunc(resp.Notes, isVagueQueueNote), resp.QueueNote)
 		}
 	}
 	resp.World.Trouble = v.s.cfg.System.TroubleOf(resp.World.World, resp.World.Generation)

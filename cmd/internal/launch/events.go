@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -88,9 +87,6 @@ type narrator struct {
 	cause  string
 }
 
-// pauseReason matches the reason of a world that is still Restarting, but not for a new cause.
-var pauseReason = regexp.MustCompile(`^attempt \d+ begins after a pause`)
-
 // read reports the events of an answer. It returns errLastEvent after the end of the world.
 func (n *narrator) read(answer *musterv1.WatchResponse) error {
 	events := answer.GetEvents()
@@ -129,21 +125,13 @@ func (n *narrator) readStatus(e *musterv1.Event) error {
 	case musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED:
 		return errLastEvent
 	case musterv1.Status_STATUS_RESTARTING:
-		if !pauseReason.MatchString(e.GetText()) {
+		isPause := e.GetDetail().GetCode() == musterv1.Detail_CODE_PAUSES || saysPause(e)
+		if !isPause {
 			n.cause = e.GetText()
 			n.print("restarting: " + n.cause)
 		}
 	}
 	return nil
-}
-
-// restartsFor reports whether the event e begins a restart whose cause is the given stall. The
-// texts are then equal, or e ends with what follows the first colon in the stall's text.
-func restartsFor(e, stall *musterv1.Event) bool {
-	_, how, found := strings.Cut(stall.GetText(), ": ")
-	endsAlike := found && strings.HasSuffix(e.GetText(), how)
-	isRepeated := e.GetText() == stall.GetText() || endsAlike
-	return isRepeated && e.GetStatus() == musterv1.Status_STATUS_RESTARTING
 }
 
 // reportOthers reports the failed ranks that the cause of their restart has not named.

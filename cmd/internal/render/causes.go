@@ -35,20 +35,11 @@ func CauseSentence(cause *musterv1.Cause) string {
 	return fmt.Sprintf("%s exited with code %d", rank, exit.GetCode()) + quotedVerdict(cause)
 }
 
-// quotedVerdict returns the end of a cause's text if that is a verdict on collectives. The rank
-// that has failed may only have waited for the one that it names.
-func quotedVerdict(cause *musterv1.Cause) string {
-	i := strings.LastIndex(cause.GetText(), "; before that, ")
-	if i < 0 {
-		return ""
-	}
-	return OneLine(cause.Text[i:])
-}
-
 // isStallWithoutRank reports whether a world stalled and no single rank was blamed. The last lines
 // of such a cause are the stack of an arbitrary rank.
 func isStallWithoutRank(cause *musterv1.Cause) bool {
-	return cause.GetMachine() == "" && cause.GetExit().GetFailure() == "no progress"
+	isStall := cause.GetDetail().GetCode() == musterv1.Detail_CODE_STALLED || saysStalled(cause)
+	return isStall && cause.GetMachine() == ""
 }
 
 // mayBeOfRank reports whether a cause names the rank of ref. A stall without a rank names no rank.

@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
 	"muster/fsm/id"
@@ -87,26 +86,21 @@ func (e explanation) world() {
 }
 
 func (e explanation) reason() string {
-	reason := reasonOrTrouble(e.r.GetWorld().GetCondition(), e.r.GetWorld().GetTrouble())
-	return reasonOrLimit(reason, e.r)
+	return reasonOrLimit(e.r.GetWorld().GetCondition(), e.r.GetWorld().GetTrouble(), e.r)
 }
 
-// reasonOrLimit replaces the reason "waits for hosts" if a limit of the team holds a world back.
-// The state has that reason for all of the queue, and only the scheduler's note names the limit.
-func reasonOrLimit(reason string, worlds ...*musterv1.ExplainResponse) string {
-	if !strings.HasPrefix(reason, "waits for hosts") {
-		return reason
+// reasonOrLimit is reasonOrTrouble, unless a limit of the team holds a world back. The state has
+// one reason for all of the queue, and only the scheduler knows the limit.
+func reasonOrLimit(c *musterv1.Condition, trouble *musterv1.Trouble, worlds ...*musterv1.ExplainResponse) string {
+	if c.GetStatus() != musterv1.Status_STATUS_PENDING || trouble != nil {
+		return reasonOrTrouble(c, trouble)
 	}
-	limit := regexp.MustCompile(`in the queue: ([^;]*(?:team \S+ (?:has a|may hold|is reserved)|limit per user)[^;]*)`)
 	for _, world := range worlds {
-		for _, note := range world.GetNotes() {
-			match := limit.FindStringSubmatch(note)
-			if match != nil {
-				return "waits for a limit of its team: " + match[1]
-			}
+		if limit := teamLimit(world); limit != "" {
+			return "waits for a limit of its team: " + limit
 		}
 	}
-	return reason
+	return c.Reason
 }
 
 // why writes the reason of the status, the first cause, and the program's last lines. It omits a
@@ -143,12 +137,11 @@ func (e explanation) earlier() {
 	for _, cause := range causes[max(0, len(causes)-maxEarlier):] {
 		when := fmt.Sprintf("  %s ago: ", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()))
 		// The place where a rank was stuck gets a line of its own.
-		const ofStuckRank = "it was "
-		sentence, where, wasStuck := strings.Cut(earlierSentence(cause), "); "+ofStuckRank)
+		sentence, where, wasStuck := cutStuckPlace(earlierSentence(cause))
 		if wasStuck {
-			e.Line("%s%s)", when, sentence)
+			e.Line("%s%s", when, sentence)
 			when = strings.Repeat(" ", len(when))
-			sentence = ofStuckRank + where
+			sentence = where
 		}
 		e.Line("%s%s", when, sentence)
 	}

@@ -77,17 +77,6 @@ func gpusOutText(h *musterv1.HostView) string {
 	return ""
 }
 
-// gpuCauseSentence describes a failure that involves a GPU fault. If the text has the form
-// "FAILURE, and GPU ...", it rewords FAILURE like any other cause, and keeps the part on the GPU.
-func gpuCauseSentence(c *musterv1.Cause) string {
-	i := strings.LastIndex(c.Text, fsm.GPUCauseSeparator+"GPU ")
-	if i < 0 {
-		return OneLine(c.Text)
-	}
-	withoutGPU := &musterv1.Cause{Rank: c.Rank, Machine: c.Machine, Exit: c.Exit, Text: c.Text[:i]}
-	return CauseSentence(withoutGPU) + OneLine(c.Text[i:])
-}
-
 // earlierSentence describes a failure that a world has survived. For a GPU fault that was blamed on
 // the host, it adds that the world's budget of restarts was not charged.
 func earlierSentence(c *musterv1.Cause) string {

@@ -196,8 +196,8 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 	t.Line("job %s, generation %d: %s since %s (%s ago)%s", job.GetJob(), job.GetGeneration(), ConditionText(c),
 		UTCText(c.GetSinceUnixMs(), "2006-01-02 15:04:05 UTC"), agoText(answer.GetNowUnixMs(), c.GetSinceUnixMs(), 0),
 		troubleSuffix(job.GetTrouble()))
-	if reason := reasonOrTrouble(c, job.GetTrouble()); reason != "" {
-		t.Line("why: %s", OneLine(reasonOrLimit(reason, worlds...)))
+	if reason := reasonOrLimit(c, job.GetTrouble(), worlds...); reason != "" {
+		t.Line("why: %s", OneLine(reason))
 	}
 	if cause := jobCauseText(job); cause != "" {
 		t.Line("first cause: %s", cause)

@@ -2,7 +2,6 @@ package render
 
 import (
 	"errors"
-	"fmt"
 	"strconv"
 
 	musterv1 "muster/proto/muster/v1"
@@ -20,13 +19,18 @@ func StopTable(t *Buffer, answer *musterv1.StopResponse) {
 	t.Table("JOB RESULT OPERATION", rows)
 }
 
+// NoJobError is the error for a job that an answer lacks. Advice may be empty.
+type NoJobError struct{ Name, Advice string }
+
+func (e NoJobError) Error() string { return joinGiven("; ", "there is no job "+e.Name, e.Advice) }
+
 // UnknownWorlds returns an error that names the worlds of a stop request that do not exist, or nil.
 // The request still stops the worlds that do exist.
 func UnknownWorlds(answer *musterv1.StopResponse) error {
 	var errs []error
 	for _, world := range answer.GetWorlds() {
 		if world.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN {
-			errs = append(errs, fmt.Errorf("there is no job %s", world.GetWorld()))
+			errs = append(errs, NoJobError{Name: world.GetWorld()})
 		}
 	}
 	return errors.Join(errs...)

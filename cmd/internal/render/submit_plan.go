@@ -72,9 +72,6 @@ func unlessZero(n uint32) string {
 	return strconv.FormatUint(uint64(n), 10)
 }
 
-// namesForJobs rewords the names that a plan shares with `muster world get`.
-var namesForJobs = strings.NewReplacer("Devices per proc", "Own GPUs per rank", "per proc", "per rank")
-
 // settingPairs returns the names and values of a spec's settings. It omits most defaults.
 func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload string) [][2]string {
 	pairs := [][2]string{

@@ -3,7 +3,6 @@ package render
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -35,39 +34,6 @@ func troubleText(trouble *musterv1.Trouble) string {
 // troubleSuffix ends the first line of an explanation.
 func troubleSuffix(trouble *musterv1.Trouble) string {
 	return textIf(trouble != nil, "; "+troubleWord(trouble))
-}
-
-// reasonOrTrouble returns why a job has its status. Trouble replaces the reason of a Live job,
-// which only says that its ranks run, and else precedes the reason.
-func reasonOrTrouble(c *musterv1.Condition, trouble *musterv1.Trouble) string {
-	finding := cmp.Or(trouble.GetText(), troubleWord(trouble))
-	switch {
-	case strings.Contains(c.GetReason(), finding): // as it does without trouble
-		return c.GetReason()
-	case c.GetStatus() == musterv1.Status_STATUS_LIVE:
-		return finding
-	}
-	return joinGiven("; ", finding, c.GetReason())
-}
-
-// withTrouble puts the trouble of a job before the rest of its cell in a list. Idle GPUs and a slow
-// rank have shorter forms, which also work with older servers.
-func withTrouble(job *musterv1.JobSummary, rest string) string {
-	trouble := job.Trouble
-	marked := joinGiven("; ", idleText(job), slowText(job.Slow), rest)
-	switch kind := trouble.GetKind(); {
-	case trouble == nil:
-		return marked
-	case trouble.Text == "":
-		return joinGiven("; ", troubleWord(trouble), rest)
-	case kind == musterv1.Trouble_KIND_IDLE && job.IdleGpus > 0, kind == musterv1.Trouble_KIND_SLOW && job.Slow != nil:
-		return marked
-	case strings.HasPrefix(rest, trouble.Text):
-		return troubleWord(trouble) + ": " + rest
-	case strings.Contains(rest, trouble.Text): // the reason introduces it in its own words
-		return marked
-	}
-	return joinGiven("; ", troubleText(trouble), marked)
 }
 
 // troubledFirst returns the jobs that need their owners, by the GPUs that they waste and then by

@@ -29,6 +29,8 @@ class Unavailable(Error):
 class Refused(Error):
     """The cluster refused a request. reason is stable, for example api.REASON_CONTRADICTS."""
 
+    _code = 0  # of Refusal.detail
+
     def __init__(self, message: str, reason: int = 0) -> None:
         super().__init__(message)
         self.reason = reason

@@ -19,6 +19,7 @@ from . import api
 from ._errors import ConfigError, Denied, NotFound, Refused
 from ._identity import Identity, Login, user_logins
 from ._input import config_path
+from ._old_texts import needs_token, without_token_advice
 from ._transport import NUMBER_PROBE, Transport
 
 # The requests that work with any pass.
@@ -41,8 +42,6 @@ _NAMING_FIELD = {
     "WorldSupervisionRequest": "world",
 }
 _ONLY_OWN_JOB = "this shows only what the pass of this rank may see, which is its own job"
-# The start of the advice with which servers refuse a pass. Ours replaces it.
-_SERVERS_REMEDY = "; give the program a token in"
 _REMEDY = "set MUSTER_TOKEN_FILE to a copy of the file muster/logins that 'muster login' wrote for you, or run this outside the job"
 
 
@@ -69,9 +68,8 @@ class RankTransport(Transport):
             try:
                 return super().call(request, timeout, stale_is_final, cancelled)
             except Denied as denied:
-                failure, has_remedy, _ = str(denied).partition(_SERVERS_REMEDY)
-                if has_remedy and not isinstance(request, _OF_ANY_PASS):
-                    denied.args = (f"{failure}; a pass only reads its own job, and {self._lack}",)
+                if needs_token(denied) and not isinstance(request, _OF_ANY_PASS):
+                    denied.args = (f"{without_token_advice(denied)}; a pass only reads its own job, and {self._lack}",)
                 raise
         owner.observe(self.number)
         try:

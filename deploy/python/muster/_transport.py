@@ -85,6 +85,8 @@ class Failure:
         text = f"{operation} failed: {self.text}" + ("; the request may have been applied" if unknown else "")
         kind = {"NOT_FOUND": NotFound, "UNAUTHENTICATED": Denied, "PERMISSION_DENIED": Denied}.get(self.code, Refused)
         error = Unavailable(text + "; check 'muster status'") if self.transient else kind(text, self.reason)
+        if isinstance(error, Refused):
+            error._code = self.refusal.detail.code
         error.outcome_unknown = unknown
         return error
 

@@ -2,7 +2,6 @@ package batchnode
 
 import (
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -52,10 +51,7 @@ func (h *head) noteCancellation(reason string) {
 // cancellation returns that line for a subject such as "JOB 7" or "STEP 7.0".
 func (h *head) cancellation(subject, reason string) string {
 	due := ""
-	// A stop has only this text. The part after a colon may come from a user or a program. A job
-	// that "asked for a fresh time limit" is requeued, and has not reached its limit.
-	ofCluster, _, _ := strings.Cut(reason, ": ")
-	if strings.Contains(ofCluster, "time limit") && !strings.Contains(ofCluster, "fresh") {
+	if h.isAtTimeLimit(reason) {
 		due = " DUE TO TIME LIMIT"
 	}
 	reason = keeper.ForBatchScript(reason)

@@ -1,9 +1,7 @@
 package keeper
 
 import (
-	"fmt"
 	"os"
-	"strings"
 
 	"muster/cmd/internal/sys/proc"
 )
@@ -35,16 +33,4 @@ func ReapInherited() {
 			go func() { _, _ = child.Wait() }()
 		}
 	}
-}
-
-// LeftProcesses returns the ids of the processes that could not be killed. It parses s.Left, which
-// has the form "process 7: REASON, process 9: REASON" in all releases.
-func (s Status) LeftProcesses() (pids []int) {
-	for part := range strings.SplitSeq(s.Left, ", ") {
-		var pid int
-		if _, err := fmt.Sscanf(part, "process %d:", &pid); err == nil {
-			pids = append(pids, pid)
-		}
-	}
-	return pids
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -210,7 +209,7 @@ func (p *Program) wait(from io.Reader, started func()) (Status, error) {
 			p.returnKeeper()
 		}
 		if s.Ended {
-			if strings.HasPrefix(s.Failure, outOfMemory) && witness {
+			if (s.OutOfMemory || s.saysOutOfMemory()) && witness {
 				oomWatch.notify(oomExplained) // so that other keepers do not blame the same kill
 			}
 			s.Group = p.returnGroup(s.Group)

@@ -109,6 +109,7 @@
 //	shared_spec.go           Spec
 //	shared_container.go      Container
 //	shared_status.go         Status, and the files in a Spec.Dir
+//	shared_old_texts.go      what reads or rewords the sentences of a Status
 //	shared_wire.go           the encoding of a Spec; orders; the messages of a Reader
 //	shared_pmi.go            the messages about PMI
 //	shared_channel.go        the messages between a keeper and a batch node

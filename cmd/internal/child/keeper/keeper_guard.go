@@ -36,6 +36,7 @@ type guard struct {
 	// So the group has reached its own limit only if ownOOMs exceeds parentOOMs.
 	ownOOMs, parentOOMs oomCounter
 	breach              string // the first one
+	isOfMemory          bool   // breach is that of the memory limit
 	refused             bool   // the kernel has refused a fork, as of the last check
 	settled             bool   // later events change nothing
 	closed              bool   // another run may have the directories
@@ -163,12 +164,23 @@ func runsBelow(parent string) (runs uint64) {
 func (g *guard) check() string {
 	if !g.settled {
 		g.breach = g.memoryBreach()
-		if g.breach == "" {
+		g.isOfMemory = g.breach != ""
+		if !g.isOfMemory {
 			g.breach = g.processBreach()
 		}
 		g.settled = g.breach != ""
 	}
 	return g.breach
+}
+
+// hasMemoryBreach reports whether enforce has found a breach of the memory limit. g may be nil.
+func (g *guard) hasMemoryBreach() bool {
+	if g == nil {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.isOfMemory
 }
 
 // enforce kills the group if it has breached a limit, and returns the Status.Failure for that.

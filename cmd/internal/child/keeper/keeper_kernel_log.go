@@ -74,8 +74,8 @@ func (v victim) shortage(group string) string {
 	if v.machine {
 		return machineIsFull
 	}
-	if limit := memoryLimit(group); !strings.HasPrefix(limit, machineIsFull) {
-		return limit
+	if _, isLimited := leastLimit(group); isLimited {
+		return memoryLimit(group)
 	}
 	return groupIsFull
 }

@@ -208,6 +208,7 @@ type ending struct {
 	status     unix.WaitStatus
 	oomFailure string // see oomJudge.verdict
 	breach     string // see guard.enforce
+	isOfMemory bool   // breach is that of the memory limit
 	left       string // names the processes that could not be killed
 	usage      Usage
 	spareGroup *Group // nil unless the group stays for another run
@@ -225,7 +226,8 @@ func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	end.oomFailure = k.oom.verdict(end.status)
 	end.left = k.endRest(pid, end.status)
 	end.breach = k.guard.enforce()
-	usage, peak := k.finalUsage(end.breach)
+	end.isOfMemory = k.guard.hasMemoryBreach()
+	usage, peak := k.finalUsage(end.isOfMemory)
 	end.usage = usage
 	finishScratch()
 	if end.left == "" && k.mayLeaveGroup(peak) {
@@ -275,8 +277,10 @@ func (k *process) setCause(s *Status, end ending) {
 		s.Code = uint32(end.status.ExitStatus())
 	}
 	s.Failure = end.oomFailure
+	s.OutOfMemory = end.oomFailure != ""
 	if end.breach != "" { // always SIGKILL, even if the program happened to exit before the guard's kill
 		s.Code, s.Signal, s.Failure = 0, uint32(syscall.SIGKILL), end.breach
+		s.OutOfMemory = end.isOfMemory
 	}
 	if k.sent && s.Failure == "" && obeys(*s, k.spec.StopSignal) {
 		s.Failure = k.reason

@@ -1,7 +1,6 @@
 package keeper
 
 import (
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -23,7 +22,7 @@ const smallPeak = 2 << 20
 // The kernel records no peak without the page cache, so the lesser of two estimates counts. The
 // peak of the largest process includes its mapped files. The peak of the group, less the present
 // cache, includes deleted files. A run that has breached its memory limit has used that limit.
-func (k *process) finalUsage(breach string) (used Usage, peak uint64) {
+func (k *process) finalUsage(hasMemoryBreach bool) (used Usage, peak uint64) {
 	k.mu.Lock()
 	used = k.used
 	k.mu.Unlock()
@@ -32,7 +31,7 @@ func (k *process) finalUsage(breach string) (used Usage, peak uint64) {
 		return used, 0
 	}
 	used.CPU = max(used.CPU, g.CPUTime())
-	if strings.HasPrefix(breach, outOfMemory) {
+	if hasMemoryBreach {
 		used.Memory = g.MemoryBytes
 		return used, 0
 	}

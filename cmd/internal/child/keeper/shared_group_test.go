@@ -67,7 +67,7 @@ func TestUsage_ExcludesThePageCache(t *testing.T) {
 	require.Equal(t, Usage{Memory: 1200, CPU: 1500 * time.Millisecond}, (&Program{group: g}).Usage())
 	for largest, want := range map[uint64]uint64{8000: 4000, 3000: 3000} {
 		k := &process{spec: Spec{Group: g}, used: Usage{Memory: largest}}
-		used, _ := k.finalUsage("")
+		used, _ := k.finalUsage(false)
 		require.Equal(t, Usage{Memory: want, CPU: 1500 * time.Millisecond}, used)
 	}
 }

@@ -38,6 +38,8 @@ type Status struct {
 	// Ordered is true if the cluster, and not the host, has asked the program to end. The keeper
 	// records this, since the agent that relayed the stop may be gone.
 	Ordered bool `json:",omitempty"`
+	// OutOfMemory is true if the program was killed for lack of memory.
+	OutOfMemory bool `json:",omitempty"`
 	// Cancelled is true if a batch job has cancelled itself.
 	Cancelled bool `json:",omitempty"`
 	// Error is the exception that the program has left in TORCHELASTIC_ERROR_FILE.

@@ -95,7 +95,7 @@ func newFailure(err error) *failure {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		err = fmt.Errorf("the host's disk for images is full: %w; free space there, or use a smaller image", err)
-	case !strings.Contains(err.Error(), "; "): // a remedy follows "; ", and errors of system calls lack one
+	case !hasAdvice(err):
 		err = fmt.Errorf("%w; check the image, and build or save it again", err)
 	}
 	return &failure{

@@ -51,11 +51,7 @@ var (
 	keepsScope = []string{"view", "watch"}
 )
 
-const (
-	onlyOwnJob = "this shows only what the pass of this rank may see, which is its own job"
-	// serversRemedy begins the advice in a server's refusal of a pass. passError replaces the advice.
-	serversRemedy = "; give the program a token in"
-)
+const onlyOwnJob = "this shows only what the pass of this rank may see, which is its own job"
 
 // namesCredential reports whether the user has chosen a credential, which then outranks a pass.
 func (c *Globals) namesCredential() bool {
@@ -131,7 +127,7 @@ type passError struct {
 }
 
 func (e *passError) Error() string {
-	failure, _, _ := strings.Cut(e.err.Error(), serversRemedy)
+	failure := withoutTokenAdvice(e.err)
 	return fmt.Sprintf("%s; a pass only reads its own job, and %v", failure, e.missing)
 }
 

@@ -3,6 +3,7 @@ package base
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -23,17 +25,28 @@ const titleLabel = ".title"
 // titleHintAge is how long after its end a job is named. It bounds the search of the history.
 const titleHintAge = 7 * 24 * time.Hour
 
+// unknownJob returns the name of the job that a server or a command did not find, or "".
+func unknownJob(err error) string {
+	if unknown, ok := errors.AsType[render.NoJobError](err); ok {
+		return unknown.Name
+	}
+	detail := DetailOf(err)
+	switch detail.GetCode() {
+	case musterv1.Detail_CODE_NO_SUCH_JOB, musterv1.Detail_CODE_NO_SUCH_RANK:
+		return cmp.Or(detail.Args...)
+	}
+	return ""
+}
+
 // withTitleHint adds an id to the error for an unknown job, if a job of the caller has that title.
-// Servers and commands report an unknown job by errors of several types, but in the same words.
 func (c *Globals) withTitleHint(cmd *cobra.Command, cluster *client.Cluster, err error) error {
 	if ExitCode(err) != ExitFailed {
 		return err
 	}
-	match := regexp.MustCompile(`(?:there is no job|known of rank \d+ of job) ([\pL_][^\s;:]*)`).FindStringSubmatch(err.Error())
-	if match == nil {
+	title := unknownJob(err)
+	if !regexp.MustCompile(`^[\pL_]`).MatchString(title) { // a number is an id already
 		return err
 	}
-	title := match[1]
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
 	defer cancel()
 	list, _ := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{ // a failure only costs the hint

@@ -11,7 +11,6 @@ import (
 	"muster/cmd/internal/cli/specflags"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
-	"muster/transport/form"
 )
 
 // Servers name the fields of a request in their refusals, and submit names its flags. The user of
@@ -40,13 +39,13 @@ var sourcesOfField = map[string]struct{ options, flag string }{
 func (s *submission) inTypedTerms(err error) error {
 	refusal := client.RefusalOf(err)
 	if refusal.GetReason() == musterv1.Reason_REASON_CONTRADICTS {
-		return s.withFlagOrigin(errors.New(form.BatchAdvice(err.Error())))
+		return s.withFlagOrigin(errors.New(batchAdvice(err.Error())))
 	}
 	if refusal.GetReason() != musterv1.Reason_REASON_INVALID {
 		return s.withFlagOrigin(err)
 	}
 	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.Field, "")
-	why := form.BatchAdvice(specflags.RefusalText(refusal))
+	why := batchAdvice(specflags.RefusalText(refusal))
 	sources := sourcesOfField[field]
 	var typed []string
 	for option := range strings.FieldsSeq(sources.options) {
@@ -67,37 +66,6 @@ func (s *submission) inTypedTerms(err error) error {
 		return s.withFlagOrigin(errors.New(refusal.Message))
 	}
 	return fmt.Errorf("%s: in all, %s", strings.Join(typed, ", "), why)
-}
-
-// withFlagOrigin prefixes an error with the place of the #MUSTER line whose flag it names, if any.
-func (s *submission) withFlagOrigin(err error) error {
-	if err == nil {
-		return nil
-	}
-	why, isAboutImage := strings.CutPrefix(err.Error(), "--image: ")
-	setting, isGiven := s.given.Last("container-image")
-	if isAboutImage && isGiven { // see imageFlags
-		return setting.Errorf("%s", why)
-	}
-	for _, match := range regexp.MustCompile(`--([a-z][a-z-]*)`).FindAllStringSubmatch(err.Error(), -1) {
-		origin := s.originOfFlag(match[1])
-		if origin != "" {
-			return fmt.Errorf("%s: %w", origin, err)
-		}
-	}
-	return err
-}
-
-// withDependencyOption names --dependency in an error about the list of dependencies. Those words
-// come from fsm.ValidateJob in this process, and not from a server.
-func (s *submission) withDependencyOption(err error) error {
-	const subject = "the job waits for "
-	_, rest, isAboutList := strings.Cut(err.Error(), subject)
-	setting, isGiven := s.given.Last("dependency")
-	if !isAboutList || !isGiven {
-		return err
-	}
-	return setting.Errorf("%s%s", subject, rest)
 }
 
 // checkNodesEndTogether makes two refusals of the servers, which --test-only does not ask.

@@ -2,9 +2,6 @@ package batch
 
 import (
 	"fmt"
-	"io"
-	"slices"
-	"strings"
 )
 
 // optionsForFlags has the option of sbatch that replaces a flag of notInMusterLines.
@@ -24,23 +21,4 @@ func notInMusterLineError(flag string) error {
 		return err
 	}
 	return fmt.Errorf("%w: use '#SBATCH --%s'", err, option)
-}
-
-// explainSubmitFlag rewords the error of a command, if its unknown option is a flag of submit.
-func explainSubmitFlag(command, text string) string {
-	start, isUnknown := strings.CutSuffix(text, ": check its spelling")
-	if !isUnknown || !slices.Contains([]string{"sbatch", "salloc", "srun"}, command) {
-		return text
-	}
-	_, flag, _ := strings.Cut(strings.TrimSuffix(start, `"`), `option "--`)
-	_, submit, _ := parseAsSubmit(nil, io.Discard)
-	switch {
-	case submit.Flags().Lookup(flag) == nil:
-		return text
-	case optionsForFlags[flag] != "":
-		return fmt.Sprintf("%s: that is a flag of 'muster submit'; sbatch has --%s", start, optionsForFlags[flag])
-	case slices.Contains(strings.Fields(notInMusterLines), flag):
-		return start + ": only 'muster submit' has that flag"
-	}
-	return fmt.Sprintf("%s: give it in a line '#MUSTER --%s' at the top of a script for sbatch", start, flag)
 }

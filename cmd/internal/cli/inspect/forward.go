@@ -156,7 +156,7 @@ func (f *forward) run(ctx context.Context) error {
 			return nil
 		}
 		if ctx.Err() == nil {
-			f.report("the forward waits: %s", strings.TrimPrefix(err.Error(), "exec: "))
+			f.report("the forward waits: %s", withoutExecPrefix(err))
 		}
 	}
 }

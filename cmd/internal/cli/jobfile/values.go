@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -217,16 +216,4 @@ func (values jobValues) asFlags(log io.Writer) (*specflags.Submit, *cobra.Comman
 	}
 	cmd.SetErr(log)
 	return f, cmd, nil
-}
-
-var flagInText = regexp.MustCompile(`--([a-z][a-z-]*)`)
-
-// placeOf returns the place of the first value whose flag an error names, or else fallback.
-func (values jobValues) placeOf(err error, fallback parse.Place) parse.Place {
-	for _, match := range flagInText.FindAllStringSubmatch(err.Error(), -1) {
-		if value, ok := values[match[1]]; ok {
-			return value.Place
-		}
-	}
-	return fallback
 }

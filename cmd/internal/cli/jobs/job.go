@@ -173,7 +173,7 @@ func readTasks(ctx context.Context, cluster *client.Cluster, job *musterv1.JobVi
 }
 
 func noJob(name string) error {
-	return fmt.Errorf("there is no job %s; 'muster job list --ended' lists all", name)
+	return render.NoJobError{Name: name, Advice: "'muster job list --ended' lists all"}
 }
 
 func newJobSchema() *cobra.Command {

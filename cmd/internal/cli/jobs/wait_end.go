@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -60,14 +59,6 @@ func findAll(ctx context.Context, cluster *client.Cluster, names []string) (jobs
 		jobs = append(jobs, found)
 	}
 	return jobs, nil
-}
-
-// rewordForPart corrects a final refusal that says "job NAME" of a task or a replica.
-func rewordForPart(err error, found *musterv1.FindJobResponse) error {
-	if client.RefusalOf(err) == nil || base.ExitCode(err) != base.ExitFailed || errors.Is(err, context.Canceled) {
-		return err
-	}
-	return errors.New(strings.ReplaceAll(err.Error(), "job "+client.FoundName(found), render.FoundSubject(found)))
 }
 
 // waitAll waits for each job, and prints how it has ended. failure has the exit code of the first

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -13,14 +14,16 @@ import (
 // unknownWorld is the error for a world that the cluster did not return. Its value is the name.
 type unknownWorld string
 
-func (name unknownWorld) Error() string {
-	return fmt.Sprintf("there is no job %s; see 'muster jobs --all'", string(name))
+func (name unknownWorld) Error() string { return name.Unwrap().Error() }
+
+func (name unknownWorld) Unwrap() error {
+	return render.NoJobError{Name: string(name), Advice: "see 'muster jobs --all'"}
 }
 
 // ForJob rewords the error of World for a command that takes jobs.
 func ForJob(err error) error {
 	if name, unknown := errors.AsType[unknownWorld](err); unknown {
-		return fmt.Errorf("there is no job %s; 'muster jobs --since all' lists yours", string(name))
+		return render.NoJobError{Name: string(name), Advice: "'muster jobs --since all' lists yours"}
 	}
 	return err
 }

@@ -300,8 +300,3 @@ var flagOfField = map[string]string{
 	"spec.exec.image.name": "--image", "spec.exec.image.mounts": "--mount",
 	"spec.exec.image.mounts.source": "--mount", "spec.exec.image.mounts.target": "--mount",
 }
-
-// RefusalText returns the message of a refusal without its field, which users do not know.
-func RefusalText(refusal *musterv1.Refusal) string {
-	return strings.TrimPrefix(refusal.GetMessage(), refusal.GetField()+": ")
-}

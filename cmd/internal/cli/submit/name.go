@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -190,12 +188,9 @@ func sendNamed(
 	return err
 }
 
-// The refusals of a taken name have no reason of their own, and released servers cannot get one. So
-// the following functions recognize them by their words.
-
 // isHeldByOtherTeam reports whether a job is refused because another team holds its name.
 func isHeldByOtherTeam(err error) bool {
-	return isAboutName(err) && strings.Contains(client.RefusalOf(err).GetMessage(), "belongs to another team;")
+	return isAboutName(err) && base.DetailOf(err).GetCode() == musterv1.Detail_CODE_NAME_OF_OTHER_TEAM
 }
 
 // isAboutName reports whether a job is refused because another one has a name that it needs.
@@ -203,32 +198,13 @@ func isAboutName(err error) bool {
 	if failed, ok := errors.AsType[*client.Error](err); ok && failed.OutcomeUnknown {
 		return false // an earlier attempt may have created the job, which the error must still say
 	}
-	switch refusal := client.RefusalOf(err); refusal.GetReason() {
+	switch client.RefusalOf(err).GetReason() {
 	case musterv1.Reason_REASON_WORLD_ENDED, musterv1.Reason_REASON_WORLD_STOPPING, musterv1.Reason_REASON_ALREADY_EXISTS:
 		return true
-	case musterv1.Reason_REASON_NOT_ALLOWED:
-		return strings.Contains(refusal.Message, " belongs to ")
-	case musterv1.Reason_REASON_CONTRADICTS:
-		return strings.Contains(refusal.Message, " and differs")
+	}
+	switch base.DetailOf(err).GetCode() {
+	case musterv1.Detail_CODE_NAME_OF_OTHER_TEAM, musterv1.Detail_CODE_NAME_OF_OTHER_OWNER, musterv1.Detail_CODE_SPEC_DIFFERS:
+		return true
 	}
 	return false
-}
-
-// explainTakenName rewords the refusal of a name, and adds the flags that avoid it. It returns any
-// other error as it is.
-func explainTakenName(cmd *cobra.Command, name string, err error) error {
-	if !isAboutName(err) {
-		return err
-	}
-	refusal := client.RefusalOf(err)
-	text := regexp.MustCompile(`^cannot (create|change) (job|world) `).ReplaceAllString(refusal.Message, "cannot submit job ")
-	text = strings.TrimSuffix(text, "; ask its owner or an operator") // that advice is for changing labels, not for a taken name
-	if refusal.Reason == musterv1.Reason_REASON_WORLD_ENDED {
-		subject, _, _ := strings.Cut(text, " (")
-		text = subject + ", and still has its name: add --replace to reuse the name"
-		if cmd.Name() != "shell" { // a shell cannot run again
-			text += ", or repeat the job with 'muster again " + name + "'"
-		}
-	}
-	return fmt.Errorf("%s; with --name %s-%%j, each job gets a number", render.OneLine(text), lookup.Stem(name))
 }

@@ -3,7 +3,6 @@ package submit
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -11,7 +10,6 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/daemon"
-	"muster/cmd/internal/launch"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -132,20 +130,6 @@ func worldOutcome(world *musterv1.WorldView) error {
 		return base.WithJobCode(&worldError{world.GetWorld(), err})
 	}
 	return nil
-}
-
-// outcome returns the error for the end of a world, or nil. For a private world it appends Muster's
-// reason for the failure, which is kept only in the last line of the output.
-func outcome(world *musterv1.WorldView) error {
-	err := launch.Outcome(world)
-	exit := world.GetFirstCause().GetExit()
-	lines := exit.GetLastLines()
-	lastLine := lines[strings.LastIndexByte(lines, '\n')+1:]
-	why, isFailure := strings.CutPrefix(lastLine, "muster: ")
-	if err != nil && world.GetSpec().GetPrivate() && isFailure {
-		return fmt.Errorf("%w: %s", err, render.OneLine(why))
-	}
-	return err
 }
 
 // worldError is how a world has ended. Its reason may quote a program.

@@ -1,4 +1,5 @@
 // Lists of events, and the page with those of all worlds.
+import { withoutExpiredRanks } from "./old_texts.js";
 import { button, chip, dim, filter, head, link, notes, sign } from "./parts.js";
 import { h } from "./preact.js";
 import { feed, nameOf } from "./source.js";
@@ -43,7 +44,7 @@ export function lines(events) {
   for (const e of events) {
     const runs = e.role === "ROLE_HOST" ? [] : unpack(e.ranks);
     const line = { e, at: Number(e.wallMs ?? 0), look: eventLook(e), runs, more: e.moreRanks ?? 0, text: plain(e.text) };
-    if (runs.length) line.text = line.text.replace(/^ranks? [^:]*? expired /, ""); // the line begins with that
+    if (runs.length) line.text = withoutExpiredRanks(line.text); // the line begins with that
     const key = [e.generation, e.kind, e.health, e.caller, isBad(line.look.kind) && e.text].join(), same = open.get(key);
     if (e.kind === "KIND_RESTARTED") open.clear(); // later events belong to other incarnations
     if (same && runs.length && line.at - same.at < MOMENT && e.kind !== "KIND_RESTARTED") {

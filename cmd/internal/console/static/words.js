@@ -1,6 +1,8 @@
 // States, times and causes in the words of the command line.
 import { fromBase64, now, withoutBidi } from "./api.js";
 
+export { inUnits } from "./old_texts.js";
+
 /** @type {(kind: Kind, sign: string, word: string) => Look} */
 export const look = (kind, sign, word) => ({ kind, sign, word });
 
@@ -83,11 +85,6 @@ export function unitOf({ spec, labels }) {
   const isBatch = spec ? spec.exec?.steps : labels?.some(label => label.key === ".title");
   return isBatch ? "node" : "rank";
 }
-
-/** Rewords the start of a server's sentence. Findings on collectives keep their ranks. @param {string} unit */
-export const inUnits = (unit, text = "") => text
-  .replace(/^(every|all|(?:it waits for room for )?\d+ of \d+) rank/, "$1 " + unit)
-  .replace(/(?<=^|in a row; the last time, )rank(?= \d+ on \S+(:| (exited|ended|was ended|could not|has made no|has reported no)))/, unit);
 
 /** @param {Host} host */
 export const gpusOut = host => host.gpus?.filter(g => g.whyOut) ?? [];

@@ -5,6 +5,7 @@ import { call } from "./api.js";
 import { curves } from "./curves.js";
 import { eventList, lines } from "./events.js";
 import { members } from "./members.js";
+import { causeLines, isQueueNote } from "./old_texts.js";
 import { atFlag, lastLines, output } from "./output.js";
 import { button, card, chip, copy, dim, facts, folded, head, labels, link, next, pending, pill, prose, sign, state } from "./parts.js";
 import { h } from "./preact.js";
@@ -86,13 +87,12 @@ function sentence(w) {
 /** @param {World} w @param {boolean} isLatest @param {Members} [m] @param {Explanation} [explained] */
 function why(w, isLatest, m, explained) {
   const cause = causeOf(w), unit = unitOf(w), reason = inUnits(unit, plain(w.condition?.reason));
-  // The verdict on a stall ends with the code that the rank was in, which gets a line of its own.
-  const [text, ...details] = inUnits(unit, cause ? causeText(cause) : sentence(w)).split(/\n|; (?=(?:it|rank \d+) was in )/);
+  const [text, ...details] = causeLines(inUnits(unit, cause ? causeText(cause) : sentence(w)));
   const missing = m?.runs("missing") ?? [], broken = m ? union([...m.runs("failed"), ...m.runs("lost")]) : [];
   const mayAct = mayChange(w), exec = w.spec?.exec;
   const queued = (statusOf(w) === "STATUS_PENDING" || explained?.missingPlaces) && turn(w);
   // Only the leader's explanation has a note on the queue, so that has a row of its own.
-  const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: "))
+  const notes = explained?.notes?.filter(note => !queued || !isQueueNote(note, explained.queueNote))
     .filter(note => note !== w.trouble?.text).map(note => inUnits(unit, note));
   // A job that only reports its stall stays Live, so its notes must not hide below the output.
   const isLive = statusOf(w) === "STATUS_LIVE";

@@ -64,7 +64,7 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 	if !succeeded && !status.Ordered {
 		a.gpus.CatchUp() // reports first any GPU fault that may explain the failure
 	}
-	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
+	hostFault := status.HostFault || saysHostFault(status)
 	rank.Exited(&musterv1.Exit{
 		Code:      status.Code,
 		Signal:    status.Signal,
@@ -74,6 +74,8 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 		Ordered:   status.Ordered,
 		Cancelled: status.Cancelled,
 		Usage:     exitUsage(status.Usage),
+
+		OutOfMemory: status.OutOfMemory,
 	})
 }
 

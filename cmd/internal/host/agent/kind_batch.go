@@ -79,7 +79,11 @@ func (batchKind) warn(r *run, s syscall.Signal) {
 
 func (batchKind) announceStop(r *run, reason string) {
 	r.program.Explain(reason) // the keeper writes it if the node is killed first
-	tellNode(r, batchnode.Notice{Stop: reason})
+	notice := batchnode.Notice{Stop: reason}
+	if order := r.rank.StopOrder(); order != nil {
+		notice.AtTimeLimit = order.AtTimeLimit
+	}
+	tellNode(r, notice)
 }
 
 // orderSuspects moves the node from the front to the end, since its state explains no hang.
@@ -98,7 +102,7 @@ func (batchKind) exit(status keeper.Status) keeper.Status {
 		status.Failure = status.Error
 		status.Error = ""
 	}
-	if status.Failure == batchnode.CancelledByScript { // a node of an older release says no more
+	if saysCancelled(status) {
 		status.Cancelled = true
 	}
 	return status

@@ -2,14 +2,12 @@ package agent
 
 import (
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/child/keeper"
-	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	"muster/transport/client"
@@ -119,20 +117,6 @@ func (a *Agent) awaitExit(one *run, endPMI func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.runs, rank.Number) // not earlier: stopAll waits for the runs that are here
-}
-
-// withException adds the exception in a program's error file to its last lines, or the reason why
-// that file could not be read.
-func withException(lines, exception string) string {
-	switch {
-	case strings.HasPrefix(exception, keeper.UnreadError) && lines != "":
-		// The last line is the cause of the exit, so it stays last.
-		lastLine := strings.LastIndexByte(strings.TrimRight(lines, "\n"), '\n') + 1
-		return logs.LastLines([]byte(lines[:lastLine]+exception+"\n"+lines[lastLine:]), false)
-	case exception != "" && !strings.Contains(lines, exception):
-		return logs.LastLines([]byte(strings.TrimPrefix(lines+"\n"+exception, "\n")), false)
-	}
-	return lines
 }
 
 // postpone returns a run to the client, since its keeper was too late to start the program.

@@ -1,0 +1,29 @@
+package agent
+
+import (
+	"strings"
+
+	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/host/logs"
+)
+
+// saysHostFault stands in for Status.HostFault, which older keepers lack.
+func saysHostFault(status keeper.Status) bool { return status.Failure == stoppedByAgent }
+
+// saysCancelled stands in for Status.Cancelled, which older batch nodes do not report.
+func saysCancelled(status keeper.Status) bool { return status.Failure == batchnode.CancelledByScript }
+
+// withException adds the exception in a program's error file to its last lines, or the reason why
+// that file could not be read.
+func withException(lines, exception string) string {
+	switch {
+	case strings.HasPrefix(exception, keeper.UnreadError) && lines != "":
+		// The last line is the cause of the exit, so it stays last.
+		lastLine := strings.LastIndexByte(strings.TrimRight(lines, "\n"), '\n') + 1
+		return logs.LastLines([]byte(lines[:lastLine]+exception+"\n"+lines[lastLine:]), false)
+	case exception != "" && !strings.Contains(lines, exception):
+		return logs.LastLines([]byte(strings.TrimPrefix(lines+"\n"+exception, "\n")), false)
+	}
+	return lines
+}
