@@ -45,6 +45,8 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 		c := widest(t, &musterv1.Cause{})
 		c.Machine, c.Text, c.Exit.Failure, c.Exit.LastLines = text(MaxName), text(maxText), text(maxText), text(lines)
 		c.Gpu = &musterv1.GPUFault{Device: text(maxGPUText), Kind: musterv1.GPUNews_KIND_XID, Xid: math.MaxUint32}
+		c.Detail = nil     // only stalls and requeues have one, and those lack the long failure
+		c.Exit.Usage = nil // see exitsToStore
 		return c
 	}
 	const rank, host = id.MaxProcs - 1, maxHosts - 1
@@ -53,6 +55,7 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 	w.Spec = &musterv1.WorldSpec{Exec: &musterv1.Exec{Program: text(MaxRequest)}}
 	w.Labels = slices.Repeat([]*musterv1.Label{{Key: "k", Value: text(id.MaxLabelBytes / id.MaxLabels)}}, id.MaxLabels)
 	w.Condition.Reason, w.End.Reason = text(maxText), text(maxText)
+	w.Condition.Detail.Args, w.End.Detail.Args = nil, nil // only refusals have arguments
 	w.FirstCause, w.EarlierCauses = cause(maxLines), slices.Repeat([]*musterv1.Cause{cause(maxEarlierLines)}, maxEarlierCauses)
 	w.GpuCause = &musterv1.Cause{Text: text(4 * MaxName)}
 	w.GpuStrikes = slices.Repeat([]*musterv1.GPUFault{{Host: text(MaxName), Device: text(maxGPUText), Xid: math.MaxUint32, AtNs: -1,

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,12 +28,18 @@ func newDetailScene(t *testing.T, rules int, lines string) detailScene {
 		Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}, saved: map[string]*file{},
 	}}
 	s.Manual = true
-	s.do(fmt.Sprintf("term aaaa version=%d | join host:a slots=16 features=exec,steps,script,environment,notices,unprivileged | %s", rules, lines))
+	s.do(fmt.Sprint("term aaaa version=", rules))
+	s.do("join host:a slots=16 features=environment,exec,notices,private,script,steps,unprivileged | " + lines)
 	return s
 }
 
 func (s detailScene) do(lines string) {
 	for line := range strings.SplitSeq(lines, " | ") {
+		verb, _, _ := strings.Cut(line, " ")
+		needsCaller := slices.Contains(strings.Fields("confirm exited invite job join progress restart set stop submit upsert"), verb)
+		if needsCaller && !strings.Contains(line, " as=") {
+			line += " as=root"
+		}
 		_, err := s.line("quiet " + line)
 		require.NoError(s.t, err, line)
 		require.NoError(s.t, s.roundTrip(), line)
@@ -55,20 +62,20 @@ func TestDependencies_IgnoreTheReasonOfAStop(t *testing.T) {
 	const reason = " reason=it+waited+for+a+failure+of+mine | obey"
 	for kind, c := range map[string]struct{ create, stop, name string }{
 		"world":   {"upsert x shape=1 exec", "stop x", "x"},
-		"private": {"invite ann user team=red lasting as=root | upsert x shape=1 exec private=yes as=ann", "stop x as=root", "x"},
+		"private": {"invite ann user team=red lasting | upsert x shape=1 exec private=yes as=ann", "stop x", "x"},
 		"roles":   {"submit x + main", "job stop x", "x"},
 		"replica": {"submit x + main", "stop x-main-0", "x-main-0"},
 		"array":   {"submit x array=0-3 atonce=1 + task", "job stop x", "x"},
 		"task":    {"submit x array=0-3 atonce=1 + task", "job stop x", "x-3"},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			after := " after=" + c.name + ":failure as=root + main | obey"
+			after := " after=" + c.name + ":failure + main | obey"
 			for rules, want := range map[int]musterv1.Status{
 				lastRulesWithoutCodes: musterv1.Status_STATUS_FAILED, fsm.MachineVersion: musterv1.Status_STATUS_LIVE,
 			} {
 				s := newDetailScene(t, rules, c.create+" | submit early"+after+" | "+c.stop+reason)
 				assert.Equal(t, want, s.summary("early").Status)
-				s.do("term aaaa | save A | restore A | submit late" + after)
+				s.do("upgrade | save A | restore A | submit late" + after)
 				assert.Zero(t, s.summary("late").Failure)
 				if c.name == "x" {
 					s.do("set ended-worlds:0 | tick | submit latest" + after)
@@ -84,7 +91,7 @@ func TestDependencies_AChainEndsUnderAllRules(t *testing.T) {
 	const notNeeded = musterv1.Detail_CODE_NOT_NEEDED
 	for rules, stored := range map[int]musterv1.Detail_Code{lastRulesWithoutCodes: 0, fsm.MachineVersion: notNeeded} {
 		s := newDetailScene(t, rules, "upsert good shape=1 exec | submit x array=0-1 after=good:failure + task | obey | exited good/0")
-		s.do("term aaaa | save A | restore A | submit of-job after=x:failure + main | submit of-task after=x-1:failure + main")
+		s.do("upgrade | save A | restore A | submit of-job after=x:failure + main | submit of-task after=x-1:failure + main")
 		s.do("set ended-worlds:0 | tick | submit of-record after=x:failure + main")
 		assert.True(t, s.summary("x").OnlyHistory)
 		assert.Equal(t, stored, s.summary("x").Detail.GetCode())
@@ -99,7 +106,7 @@ func TestExit_TellsALackOfMemoryInAnyWords(t *testing.T) {
 		lastRulesWithoutCodes: musterv1.Failure_FAILURE_SIGNAL, fsm.MachineVersion: musterv1.Failure_FAILURE_OUT_OF_MEMORY,
 	} {
 		for _, option := range []string{"", "private=yes as=ann"} {
-			s := newDetailScene(t, rules, "invite ann user team=red lasting as=root | upsert w shape=1 exec "+option+" | obey")
+			s := newDetailScene(t, rules, "invite ann user team=red lasting | upsert w shape=1 exec "+option+" | obey")
 			s.do("exited w/0 signal=9 failure=full oom=yes")
 			assert.Equal(t, want, s.summary("w").Failure, option)
 		}
@@ -110,8 +117,8 @@ func TestExit_TellsALackOfMemoryInAnyWords(t *testing.T) {
 // v1.4.0. If one fails, restore the sentence.
 
 func TestReleasedSentences_OfRefusals(t *testing.T) {
-	const people = "invite ann user team=red lasting as=root | invite bob user team=red lasting as=root | " +
-		"invite eve user team=blue lasting as=root | invite op operator team=red lasting as=root | "
+	const people = "invite ann user team=red lasting | invite bob user team=red lasting | " +
+		"invite eve user team=blue lasting | invite op operator team=red lasting | "
 	const jobs = "upsert w shape=1 exec port=7000 as=ann | upsert p shape=1 exec private=yes as=ann | " +
 		"submit j as=ann + a | upsert k-0 shape=1 as=ann | upsert over shape=1 as=ann | stop over as=ann | confirm host:a"
 	for _, c := range []struct{ line, pattern, detail string }{
@@ -185,7 +192,7 @@ func TestReleasedSentences_OfTrouble(t *testing.T) {
 	assert.Contains(t, late.GetText(), "; before that, ")
 	assert.Equal(t, ", and ", fsm.GPUCauseSeparator)
 
-	private := explain("invite ann user team=red lasting as=root | upsert w shape=1 exec private=yes as=ann | obey | " +
+	private := explain("invite ann user team=red lasting | upsert w shape=1 exec private=yes as=ann | obey | " +
 		"exited w/0 signal=9 failure=full oom=yes").World.FirstCause.GetExit()
 	assert.Regexp(t, `^out of memory`, private.GetFailure())
 	assert.Equal(t, "muster: full", private.GetLastLines())

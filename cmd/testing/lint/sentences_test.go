@@ -22,7 +22,22 @@ import (
 // constant, and any search of an error's text, a Message or a Reason. It does not follow variables.
 
 // foreignTexts are the files that search texts other than our messages, with their source.
-var foreignTexts = map[string]string{}
+var foreignTexts = map[string]string{
+	"cmd/internal/child/batchnode/tail.go":           "torchrun",
+	"cmd/internal/child/container/start_linux.go":    "the tools that start containers",
+	"cmd/internal/child/keeper/caller_orphans.go":    "/proc",
+	"cmd/internal/child/keeper/keeper_kernel_log.go": "the kernel",
+	"cmd/internal/cli/batch/sbatch_request.go":       "a user's script",
+	"cmd/internal/cli/specflags/warnings_workers.go": "a user's command",
+	"cmd/internal/host/gpu/smi.go":                   "nvidia-smi",
+	"cmd/internal/host/stacks/reader.go":             "py-spy",
+	"cmd/internal/parse/document_syntax.go":          "the YAML library",
+	"cmd/internal/parse/yaml.go":                     "the YAML library",
+	"cmd/internal/slurm/output_dir.go":               "a record in a stored script",
+	"raftnode/members.go":                            "the Raft library",
+	"transport/environ/environ.go":                   "a variable for mpirun",
+	"transport/image/errors.go":                      "the registry library",
+}
 
 var (
 	oldTextsFile = regexp.MustCompile(`old_texts\.(go|js|py)$`)
