@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"muster/fsm"
@@ -57,7 +56,7 @@ func (s *System) MarkTroubleContext(ctx context.Context, jobs ...*musterv1.JobSu
 		}
 		if job.Trouble == nil && job.Kind != musterv1.JobSummary_KIND_WORLD {
 			why := s.WhyJobCannotRun(job.Job, job.Generation)
-			job.Trouble = cannotStart(strings.TrimPrefix(why, cannotRun))
+			job.Trouble = cannotStart(withoutCannotRun(why))
 		}
 		room.take(job.Trouble)
 

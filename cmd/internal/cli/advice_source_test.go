@@ -24,6 +24,8 @@ import (
 	"muster/transport/form"
 )
 
+//lint:file-ignore SA1019 the servers still reword advice with form.BatchAdvice
+
 // These tests read each message in the product's source, and try the advice in it.
 
 type sourceMessage struct{ file, text string }
@@ -157,7 +159,7 @@ var notForBatchJobs = []string{
 	// About other commands.
 	"by an update", "its 'muster run'",
 	// A node reports the end by a warning itself, and ForBatchScript has the words that it replaces.
-	"(--warn) has ended it", "keeper_channel.go",
+	"(--warn) has ended it", "shared_old_texts.go",
 }
 
 func TestAdvice_SuitsBatchJobs(t *testing.T) {
