@@ -106,13 +106,15 @@
 //	rules_forget.go             which record goes when too many have ended
 //	rules_world_options.go      the master's address, MPI, log files and ulimits
 //	rules_images.go             one image for life; registries that fail
+//	rules_phases.go             the phases of a run, and the rules that read them
 //	rules_waits.go              a rank that waits has not started
-//	rules_master_wait.go        a place that moves waits for a silent master
+//	rules_master_wait.go        with a fixed port, places wait for the master
 //	rules_image_wait.go         ranks wait until all hosts have their image
 //	rules_stop.go               stop operations: their targets, orders and end
 //	rules_stop_deadline.go      how long a stop may take: grace, deadline, max-grace
 //	rules_time_limit.go         time limits, warnings, requeues and idle hosts
 //	rules_elastic.go            how elastic worlds shrink and grow
+//	rules_growth_image.go       new hosts pull the image before a world grows
 //	rules_account.go            the account of a world's time, and its GPU hours
 //	rules_account_steps.go      how steps and saves enter that account
 //	rules_account_sums.go       the parts of accounts, and sums that cannot overflow

@@ -54,6 +54,9 @@ func (g *generator) poolStep() fsm.Applied {
 		for _, o := range g.State.Orders(h.Proc) {
 			answers = append(answers, g.obeyed(o)...)
 		}
+		for _, o := range g.State.Notices(h.Proc).GetPrefetch() {
+			answers = append(answers, prefetched(h.Proc, o.Generation, g.rng.IntN(3) > 0))
+		}
 		if len(answers) > 0 && g.rng.IntN(5) > 0 {
 			commands = append(commands, g.Answers(answers...))
 		}
@@ -109,7 +112,7 @@ func (g *generator) poolCommand() *musterv1.Command {
 	switch n := g.rng.IntN(100); {
 	case n < 4 || len(g.hosts()) < 3:
 		j := g.hostJoin()
-		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"error-file", "image", "log-file", "private", "script", "steps"}, allFeatures...)))
+		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"error-file", "image", "log-file", "prefetch", "private", "script", "steps"}, allFeatures...)))
 		j.Host.MilliCpus, j.Host.MemoryBytes = j.Host.MilliCpus+2000, j.Host.MemoryBytes+4<<30
 		return commandOf(nil, j)
 	case n < 16:

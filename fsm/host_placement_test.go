@@ -38,6 +38,7 @@ func TestPlacement_Ranks(t *testing.T) {
 			for place, want := range c.want {
 				orders := m.State.Orders(m.State.HostOf(id.Worker("w", want[0]).Ref(0)))
 				require.Len(t, orders, int(want[1]-want[0]), "place %d", place)
+				m.Apply(m.Answers(startOf(orders[0]))) // the other places wait for rank 0
 				for i, o := range orders {
 					s := o.GetSpawn()
 					require.Equal(t, want[0]+uint32(i), s.Proc.Rank)

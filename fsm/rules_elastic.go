@@ -26,7 +26,8 @@ import (
 // state, so the next leader keeps it too. A world grows in these steps:
 //
 //  1. The scheduler proposes Grow, and applyGrow stores the hosts. The scheduler may take the room
-//     back for a waiting world until the ranks begin to end.
+//     back for a waiting world until the ranks begin to end. If the world has an image, the new
+//     hosts pull it first (rules_growth_image.go).
 //  2. The world finishes its next save. A world that has never reported a save waits until it has
 //     been Live for GrowAfterNs instead.
 //  3. settleGrowth ends the ranks as for a restart, which is not counted.
@@ -132,11 +133,9 @@ func (s *State) applyGrow(g *musterv1.Grow) *musterv1.Outcome {
 	if err := s.checkGrow(w, g); err != nil {
 		return refusePlan(err)
 	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		if rec.Growth == nil { // Otherwise the wait for a save continues with the new hosts.
-			rec.Growth = &musterv1.Growth{SinceNs: s.core.ClockNs}
-		}
-		rec.Growth.Hosts = g.Hosts
+	s.updateGrowth(w, func(growth *musterv1.Growth) {
+		growth.Hosts = g.Hosts
+		growth.WithImage = slices.DeleteFunc(growth.WithImage, func(h uint32) bool { return !slices.Contains(g.Hosts, h) })
 	})
 	if growsTo(w.rec) != before {
 		s.emitWorld(w, musterv1.Event_KIND_SIZE, "it "+describeGrowth(w.rec))
@@ -199,10 +198,31 @@ func describeGrowth(w *musterv1.WorldRecord) string {
 	return fmt.Sprintf("grows to %d ranks %s", growsTo(w), when)
 }
 
+// updateGrowth creates or changes the growth of w. The wait for a save continues, unless the world
+// has run on for lack of its image. A restart would then lose the work since that save.
+func (s *State) updateGrowth(w *world, change func(*musterv1.Growth)) {
+	growth := cmp.Or(proto.CloneOf(w.rec.Growth), &musterv1.Growth{})
+	if w.rec.Growth == nil || s.growthLacksImage(w) {
+		growth.SinceNs = s.core.ClockNs
+	}
+	change(growth)
+	s.setGrowth(w, growth)
+}
+
+// setGrowth stores the growth of w, which may be nil.
+func (s *State) setGrowth(w *world, growth *musterv1.Growth) {
+	before := w.rec.Growth.GetHosts()
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = growth })
+	s.indexGrowth(w.rec)
+	if !slices.Equal(before, growth.GetHosts()) {
+		s.announcePrefetch(w, slices.Concat(before, growth.GetHosts()))
+	}
+}
+
 // dropGrowth gives up the growth of w, if it has one.
 func (s *State) dropGrowth(w *world) {
 	if w.rec.Growth != nil {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = nil })
+		s.setGrowth(w, nil)
 	}
 }
 
@@ -215,11 +235,15 @@ func (s *State) settleGrowth(w *world) {
 		s.dropGrowth(w)
 	case w.rec.Stop != 0:
 		return // The next attempt takes the growth.
+	case len(w.vacant) == 0 && s.growthLacksImage(w):
+		return
 	case len(w.vacant) > 0 || s.mayResize(w):
 		// The world lacks a host, or has no orders yet, as during a pause. It needs no restart.
 		s.takeGrowthWithoutRestart(w)
 	case s.isReadyToGrow(w):
-		why := fmt.Sprintf("it grows from %d to %d ranks", Size(w.rec.Spec), growsTo(w.rec))
+		ready, _ := s.hostsOfGrowth(w)
+		size := Size(w.rec.Spec)
+		why := fmt.Sprintf("it grows from %d to %d ranks", size, size+uint32(len(ready))*w.rec.Spec.ProcsPerHost)
 		s.restartForResize(w, musterv1.Cause_FAULT_GROWTH, why)
 	}
 }
@@ -264,7 +288,7 @@ func (s *State) takeGrowthWithoutRestart(w *world) {
 	hadAllHosts := len(w.vacant) == 0
 	s.takeGrowth(w)
 	if hadAllHosts && Size(w.rec.Spec) == sizeBefore && s.follows(untakenGrowthIsKept) {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = growth })
+		s.setGrowth(w, growth)
 	}
 }
 
@@ -272,12 +296,9 @@ func (s *State) takeGrowthWithoutRestart(w *world) {
 // growth is dropped in any case. If the world has lost more places than it would gain, or cannot
 // have the room, the scheduler decides anew.
 func (s *State) takeGrowth(w *world) {
-	growth := w.rec.Growth
-	if growth == nil {
-		return
-	}
+	ready, _ := s.hostsOfGrowth(w)
 	s.dropGrowth(w)
-	if !s.mayResize(w) || w.places.Len() == 0 {
+	if len(ready) == 0 || !s.mayResize(w) || w.places.Len() == 0 {
 		return
 	}
 
@@ -286,7 +307,7 @@ func (s *State) takeGrowth(w *world) {
 	for _, place := range w.places.Values() {
 		p.Hosts = append(p.Hosts, place.Host)
 	}
-	p.Hosts = append(p.Hosts, growth.Hosts...)
+	p.Hosts = append(p.Hosts, ready...)
 	for i := range p.Hosts {
 		p.FirstRanks = append(p.FirstRanks, uint32(i)*w.rec.Spec.ProcsPerHost)
 	}
@@ -375,5 +396,5 @@ func (s *State) fitsElastic(w *musterv1.WorldRecord) bool {
 	if growth == nil {
 		return true
 	}
-	return fitsGrowth(w.Spec, growth.Hosts) && s.arePast(growth.SinceNs) && fits(growth, 3*MaxClaimed)
+	return fitsGrowth(w.Spec, growth.Hosts) && s.arePast(growth.SinceNs) && fits(growth, 9*MaxClaimed)
 }

@@ -16,7 +16,8 @@ import (
 //     port of rank 0. So all hosts pull at the same time, and later orders are not held up.
 //  2. Its host reports that it has the image, and the run is FETCHED.
 //  3. When no run of the world is FETCHING, all are released. Notices tell the hosts to start them.
-//     The worlds of a job that start together are released together.
+//     The worlds of a job that start together are released together. Those without an image get
+//     their orders then.
 //
 // A run in step 1 or 2 has certainly not started. So the state can withdraw it, and order the rank
 // again, without a failure or a restart policy. It does so in these cases:
@@ -137,6 +138,7 @@ func (s *State) releaseRuns(w *world) {
 // yet also wait for each other's pulls, since their programs may expect to meet.
 func (s *State) releaseRoles(j *job) {
 	anyPulls := slices.ContainsFunc(j.roles, s.pullsForFirstStart)
+	s.trackWaitsForPull(j, anyPulls)
 	for _, r := range j.roles {
 		waitsForOthers := anyPulls && !r.progress().WasLive
 		if !hasImage(r.spec().World) || waitsForOthers {
@@ -171,8 +173,8 @@ func (s *State) pullsForFirstStart(r *role) bool {
 // as for those in its `after`:
 //
 //   - If r has an image, its first start waits for a role that has lost a host during its pull.
-//   - Otherwise r starts at once. If it then fails, that is free (blameWaitingPeer), and its next
-//     start waits until those roles are released.
+//   - Otherwise r waits until those roles are released. Under older rules its first start does not
+//     wait, and a failure meanwhile is free (blameWaitingPeer).
 func (r *role) heldBackPeers() (names []string) {
 	for _, other := range r.job.roles {
 		if r.isPeerWithImage(other) && !other.progress().WasLive && r.misses(other) {
@@ -197,9 +199,46 @@ func (r *role) misses(peer *role) bool {
 		return !r.progress().WasLive && slices.ContainsFunc(peer.worlds.Values(), hasLostHostOfPull)
 	}
 	_, lacksWorlds := peer.nextWaiting()
+	if r.job.follows(rolesAwaitPulls) {
+		return lacksWorlds || slices.ContainsFunc(peer.worlds.Values(), awaitsRelease)
+	}
 	return lacksWorlds || slices.ContainsFunc(peer.worlds.Values(), func(w *world) bool {
 		return w.waitingRuns() > 0 || len(w.vacant) > 0 || w.places.Len() == 0
 	})
+}
+
+// awaitsRelease reports whether w, which has an image, cannot start yet. It omits a replica that
+// was added later and has had no hosts, since that replica may never fit.
+func awaitsRelease(w *world) bool {
+	if w.places.Len() == 0 {
+		return w.rec.Gang != 0 || w.rec.ImageWaitEndedNs != 0
+	}
+	return w.waitingRuns() > 0 || len(w.vacant) > 0 || !w.hasSpawnOrders()
+}
+
+// awaitsPullOfJob reports whether w has its hosts, and waits for roles while its job pulls an
+// image. That is no idle time, or else a long pull would cost the job some of its hosts.
+func (s *State) awaitsPullOfJob(w *world) bool {
+	r, _ := s.roleOf(w.rec)
+	if !w.rec.AwaitsRoles || len(w.vacant) > 0 || !r.job.follows(rolesAwaitPulls) {
+		return false
+	}
+	return slices.ContainsFunc(r.job.roles, s.pullsForFirstStart)
+}
+
+// trackWaitsForPull starts or stops the idle time of the worlds of j that wait for roles. They are
+// not settled when the pull of another world begins or ends.
+func (s *State) trackWaitsForPull(j *job, anyPulls bool) {
+	_, hasMaxGrace := MaxGrace(s.core.Settings)
+	if !j.follows(rolesAwaitPulls) || !hasMaxGrace {
+		return
+	}
+	for _, w := range j.worlds() {
+		isIdle := w.rec.IdleSinceNs != 0
+		if w.rec.AwaitsRoles && isIdle == anyPulls {
+			s.trackRunTime(w)
+		}
+	}
 }
 
 // hasLostHostOfPull omits a world that awaits roles itself, or two could wait for each other.

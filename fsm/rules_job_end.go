@@ -96,7 +96,7 @@ func (s *State) stopReplicas(worlds []*world, timeout int64, reason string) {
 		}
 		s.endInsteadOfRestart(w, stoppedCondition(reason))
 		op := s.stops[w.rec.Stop]
-		if timeout != 0 && s.entry.rights.covers(op.rec.Team) {
+		if timeout != 0 && s.mayShortenStop(op) {
 			s.shortenWorldStop(op, w, timeout, false)
 		}
 	}

@@ -140,7 +140,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 	}
 	labels, _ := withLabels(spec.World, nil, r.spec().Labels) // checkJobSpec has accepted them.
 	awaited := r.unreadyRolesInAfter()
-	if len(jobRec.Failures) > 0 {
+	if len(jobRec.Failures) > 0 || r.job.follows(rolesAwaitPulls) {
 		awaited = r.awaitedByRestart()
 	}
 	w := s.addNewWorld(spec.World, s.core.Number, spec)

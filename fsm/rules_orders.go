@@ -69,10 +69,10 @@ func (s *State) assignRanks(w *world, place uint32) (assigned []uint32) {
 // A world with a program starts as a gang: its orders wait until no place wants a host. Unless the
 // spec names the port at which the processes meet, the host of place 0 must choose that port. So it
 // gets its orders first, and the other hosts get theirs when it has reported the port. In a world
-// without a program each host gets its orders at once.
+// without a program each host gets its orders at once. For a fixed port, see rules_master_wait.go.
 func (s *State) scheduleSpawns(w *world) {
 	awaitsMaster := s.awaitsMaster(w)
-	s.scheduleSpawnsIf(w, func(p *musterv1.PlaceRecord) bool { return !awaitsMaster || !s.lacksOrders(w, p) })
+	s.scheduleSpawnsIf(w, func(p *musterv1.PlaceRecord) bool { return !awaitsMaster || s.isExemptFromMasterWait(w, p) })
 }
 
 // scheduleSpawnsIf is scheduleSpawns for some of the places.
@@ -170,6 +170,9 @@ func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
 func (s *State) cancelSpawn(w *world, rec *record) {
 	order, isPending := pendingSpawn(rec, 0)
 	if !isPending {
+		if rec.isRunning() && s.follows(fixedPortsAwaitMaster) {
+			s.noteSpawnNotPending(w, rec.rank)
+		}
 		return
 	}
 	if h := s.hostOf(w, rec.rank); h != nil {

@@ -414,7 +414,7 @@ func (s *State) mayRunAny(w *world, from, to uint32) bool {
 }
 
 // mayRun reports whether a host runs the program of a rank, or has an order to start it. That
-// includes a rank that is held back for its image: see record.wait.
+// includes a rank that is held back for its image: see record.phase.
 func (r *record) mayRun() bool {
 	isOrdered := r.assigned() == musterv1.Assignment_STATE_ASSIGNED && r.order != 0
 	return r.isRunning() || isOrdered

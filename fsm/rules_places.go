@@ -19,9 +19,11 @@ import (
 //
 //	function             effect on a place
 //	fillVacantPlaces     it gets a host, which is ordered to start its ranks
-//	takeBackPlace        it loses its host, unless that host has accepted one of its ranks
+//	takeBackPlace        it loses its host, unless one of its ranks may have begun there
 //	takeBackUnsuitable   the same, if its host has changed so that the place does not fit
-//	vacatePlace          it loses its host in any case; the caller handles its ranks
+//	vacatePlace          the only way to lose a host; the caller handles its ranks
+//
+// No place leaves a living host that may run one of its ranks: see rules_phases.go.
 //
 // A starting world with a program that gets no hosts becomes Pending (beginPending). Its start
 // timeout begins anew when it has them all (endPending).
@@ -367,19 +369,19 @@ func (h *host) isOverfullFor(each Room) bool {
 	return left.Slots < 0 || lacksCPUs || lacksMemory
 }
 
-// takeBackPlace lets another host have a place, unless the present host has accepted a rank there.
+// takeBackPlace lets another host have a place, unless the present host has accepted a rank there,
+// or may have done so.
 func (s *State) takeBackPlace(w *world, p *musterv1.PlaceRecord) {
+	if s.isBoundToHost(w, p) {
+		return
+	}
 	from, to := RanksOf(w.rec, p.Place)
 	for rank := from; rank < to; rank++ {
 		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() > musterv1.Assignment_STATE_ASSIGNED {
 			return // the rank was accepted, has started or has ended
 		}
 	}
-	for rank := from; rank < to; rank++ {
-		if slot, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.isHosted() {
-			s.unassignRank(w, slot, rec)
-		}
-	}
+	s.unassignPlace(w, p)
 	// The host ends a replaced run when it gets the order for the next one, which will not come now.
 	// With a max-grace, vacatePlace sends this verdict.
 	if _, hasMaxGrace := s.maxGraceOf(w.rec); !hasMaxGrace && s.follows(takenPlacesEndRuns) {
@@ -387,6 +389,16 @@ func (s *State) takeBackPlace(w *world, p *musterv1.PlaceRecord) {
 	}
 	s.vacatePlace(w, p)
 	s.updateWaiting(w)
+}
+
+// unassignPlace is unassignRank for each hosted rank of a place.
+func (s *State) unassignPlace(w *world, p *musterv1.PlaceRecord) {
+	from, to := RanksOf(w.rec, p.Place)
+	for rank := from; rank < to; rank++ {
+		if slot, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.isHosted() {
+			s.unassignRank(w, slot, rec)
+		}
+	}
 }
 
 // unassignRank takes a rank that has not begun back from its host. The rank waits for a new order.
@@ -403,7 +415,12 @@ func (s *State) unassignRank(w *world, slot Slot, rec *record) {
 
 // vacatePlace takes a place from its host, and bounds the programs that may still run there. It
 // does not change the ranks. If w may want another host, the caller then calls updateWaiting.
+//
+// A place that isBoundToHost stays. A rule that needs it must stop its ranks first.
 func (s *State) vacatePlace(w *world, p *musterv1.PlaceRecord) {
+	if s.isBoundToHost(w, p) {
+		return
+	}
 	h := s.hostAt(p.Host)
 	s.dropPlace(w, p, h)
 	s.entry.effects.Vacated = append(s.entry.effects.Vacated, Vacated{w.rec.Generation, s.hostRecord(h).ref()})

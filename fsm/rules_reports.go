@@ -274,6 +274,9 @@ func (s *State) applyHelloMember(member *musterv1.HelloMember, proven map[id.Sea
 	if member.Proc.GetRole() == musterv1.Role_ROLE_HOST && !member.Again {
 		s.endVanishedRuns(member, isFirstHello)
 		s.declareFeatures(member)
+		if isFirstHello {
+			s.takeBackUnreceived(member)
+		}
 		s.noteUnwell(member)
 		s.noteSurvivors(member)
 		s.declareAddress(member)
@@ -343,6 +346,9 @@ func (s *State) applyConfirm(c *musterv1.Confirm) {
 	if rec := s.joinedAs(c.Proc); rec != nil && rec.role() == musterv1.Role_ROLE_HOST {
 		for _, port := range c.MasterPorts {
 			s.setMasterPort(s.hostAt(rec.rank), port)
+		}
+		for _, result := range c.Prefetched {
+			s.applyPrefetched(rec.rank, result)
 		}
 	}
 }

@@ -141,7 +141,7 @@ func (s *State) restartAnswer(ranks uint32) *musterv1.Outcome {
 // Restarts of some ranks.
 
 // restartSomeRanks restarts the ranks that a request selects. No episode begins, and the other
-// ranks go on.
+// ranks go on. For a rank that must change its host, see stopRanksThatMove.
 func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {
 	ranks, refusal := s.ranksToRestart(w, q)
 	if refusal != nil {
@@ -158,6 +158,11 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 		return s.refuseJob(musterv1.Reason_REASON_CONTRADICTS,
 			"rank 0 of world %s has or needs another host than when its ranks were started, so restarted ranks could not meet the others: restart all ranks",
 			w.rec.World)
+	}
+	isStopping := s.stopRanksThatMove(w, ranks)
+	if isStopping {
+		s.settle()
+		return s.restartAnswer(uint32(len(ranks)))
 	}
 	for _, rank := range ranks {
 		s.restartRank(w, rank)

@@ -39,14 +39,14 @@ import (
 //	its start was cancelled, and its host       markStopAccepted
 //	accepts the order to stop
 //	the host that must stop it is gone          stopThroughHost, hostTargetsDone
-//	the deadline of the operation passes        stopTimedOut
+//	the deadline of its world passes            stopTimedOut, giveUpTargets
 //	its world has kept its hosts for too long   endOverstay
 //
 // In the last three cases the end is not confirmed, so the host may still report it later. The
 // fourth has an exception: if a host has accepted the order and is then lost, the target stays open
 // for its next agent. A world that restarts, or has only reserved hosts, does not wait for that.
 //
-// The first deadline is the present time plus the longest timeout of the worlds plus the setting
+// The first deadline of a world is the present time plus the timeout of that world plus the setting
 // stop-margin (firstStopDeadline). After a failure, or if the ranks may run again, the operation
 // also waits for the present leases of its hosts, plus that margin. So a silent host is lost first.
 //
@@ -119,8 +119,8 @@ func (s *State) stopWorlds(
 		case w.rec.Stop != 0:
 			s.endInsteadOfRestart(w, stoppedCondition(reason))
 			op := s.stops[w.rec.Stop]
-			if !s.entry.rights.covers(op.rec.Team) {
-				continue // The caller may not shorten an operation that has worlds of other teams.
+			if !s.mayShortenStop(op) {
+				continue
 			}
 			if !slices.Contains(names[:i], name) {
 				namedTargets[op] += op.open[w.rec.Generation]
@@ -203,6 +203,9 @@ func (s *State) targetSparedRanks(op *stop, w *world) {
 	if op.openInAll > openBefore && deadline > op.rec.DeadlineNs {
 		s.moveStopDeadline(op, deadline, op.rec.ProcTimeoutNs)
 	}
+	if op.openInAll > openBefore && w.rec.StopDeadlineNs != 0 {
+		s.setWorldDeadline(w, max(deadline, w.rec.StopDeadlineNs))
+	}
 	s.cutStop(w)
 }
 
@@ -272,6 +275,7 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 	})
 	s.reportTimer(Timer{AtNs: deadline, Kind: TimerStop, ID: operation})
 	for _, e := range endings {
+		s.advanceWorldDeadline(op, e, timeout)
 		s.cutStop(e.world)
 	}
 	return operation
@@ -297,6 +301,7 @@ func (s *State) addWorldToStop(op *stop, e ending, reason string) {
 	w := e.world
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Stop = op.rec.Operation
+		rec.StopDeadlineNs = 0
 		rec.End = e.end
 		rec.Restarting = e.restarting
 		if e.end.GetStatus() == musterv1.Status_STATUS_STOPPED {

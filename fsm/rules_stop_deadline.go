@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -15,10 +16,11 @@ import (
 //   - The timeout of a target, also called its grace, is the time that it has to stop: that of the
 //     request or drain, or else its world's own. It is sent with the order, and a host kills the
 //     program when it has passed. See targetTimeout.
-//   - The deadline of an operation is when it gives up all open targets. At first that is the
-//     longest timeout plus the setting stop-margin. After a failure, or if ranks may run again, it
+//   - The deadline of a world is when its open targets are given up. At first that is the end of
+//     its timeout plus the setting stop-margin. After a failure, or if ranks may run again, it
 //     is at least the end of the hosts' present leases plus that margin. The ranks of a job's
-//     worlds may always run again. See firstStopDeadline.
+//     worlds may always run again. See firstStopDeadline. The operation stores the latest
+//     deadline of its worlds, and a world with an earlier one stores that itself.
 //   - The leave-by time of a world is when its ranks are killed, whatever their timeout. So a world
 //     cannot use a long grace to keep hosts that others need. See leaveBy and cutStop.
 //
@@ -26,22 +28,19 @@ import (
 // from the further stop. The first row that applies decides (stopWorlds, shortenWorldStop):
 //
 //	the further stop                                     applies to
-//	is by a team, and the operation has other teams      nothing
 //	has a timeout, and names all worlds still awaited    the whole operation
 //	is for the only world that is still awaited          the whole operation
-//	is for a world with an open target that got its      the whole operation, with its other
-//	order itself, as it has joined                       worlds: only a deadline binds that target
 //	otherwise                                            that world's targets with a longer timeout
 //
 // The whole operation changes only if the new timeout plus the margin makes its deadline earlier.
 // Then all its open targets get that timeout, and it no longer waits for leases. In the last row
-// the deadline stays. A stop of a job, or a second stop of everything, shortens nothing without a
-// timeout. A deadline moves later only for the ranks that a partial restart had spared: their
-// timeout begins when a further stop makes them targets (targetSparedRanks).
+// only the deadline of that world moves. A stop of a job, or a second stop of everything, shortens
+// nothing without a timeout. A deadline moves later only for the ranks that a partial restart had
+// spared: their timeout begins when a further stop makes them targets (targetSparedRanks).
 //
-// For example, with a margin of 5 s a drain stops quick (grace 2 s) and slow (60 s), so its
-// deadline is at 65 s. A stop of quick with 1 s lets the host kill quick after 1 s. If the host
-// reports no exit, quick is still given up at 65 s.
+// For example, with a margin of 5 s a drain stops quick (grace 20 s) and slow (60 s), so their
+// deadlines are at 25 s and 65 s. At 2 s, a stop of quick with 1 s lets the host kill quick at 3 s.
+// If no exit is reported, quick is given up at 8 s. Nothing changes for slow.
 //
 // The first row that applies gives the leave-by time of a world, whatever has begun its stop:
 //
@@ -68,7 +67,7 @@ import (
 // partial restart, the spared ranks on other hosts get only the rest of that grace.
 //
 // Scripts in testdata: stop_timeouts.txt, stop_shared.txt, stop_shared_everything.txt,
-// max_grace_limit.txt, max_grace_drain.txt and max_grace_restart.txt.
+// stop_own_deadline.txt, max_grace_limit.txt, max_grace_drain.txt and max_grace_restart.txt.
 
 // firstStopDeadline returns the deadline of a new operation. The arguments are those of beginStop.
 func (s *State) firstStopDeadline(endings []ending, everything bool, timeout int64) int64 {
@@ -138,13 +137,13 @@ func (s *State) targetTimeout(op *stop, i int, w *world) int64 {
 // the caller has given this timeout to all worlds that the operation waits for.
 //
 // The operation may wait for other worlds too, as that of a drain does. Those keep their time, so
-// the operation keeps its deadline. Only the targets of w get the shorter timeout, and their hosts
-// enforce it.
+// the operation keeps its deadline. Only w gets the shorter timeout, and an earlier deadline.
 func (s *State) shortenWorldStop(op *stop, w *world, timeout int64, isForAll bool) {
 	if isForAll || s.mustShortenWholeStop(op, w) {
 		s.shortenStop(op, timeout)
 		return
 	}
+	s.advanceWorldDeadline(op, ending{world: w, end: w.rec.End}, timeout)
 	for _, i := range s.openTargets(op, w) {
 		if timeout >= s.targetTimeout(op, i, w) {
 			continue
@@ -161,11 +160,62 @@ func (s *State) mustShortenWholeStop(op *stop, w *world) bool {
 	if op.awaitsOnly(w) {
 		return true
 	}
+	if s.follows(worldsHaveStopDeadlines) {
+		return false
+	}
 	if !s.follows(stopHastensOnlyItsWorld) {
 		return true // Older rules have no timeout for single targets.
 	}
 	// A member that gets its order itself may ignore the timeout. Only the deadline binds it.
 	return slices.ContainsFunc(s.openTargets(op, w), func(i int) bool { return op.targets[i].Via == nil })
+}
+
+// mayShortenStop reports whether the caller may shorten the stop of its world in op. Under older
+// rules that could affect the worlds of other teams.
+func (s *State) mayShortenStop(op *stop) bool {
+	return s.follows(worldsHaveStopDeadlines) || s.entry.rights.covers(op.rec.Team)
+}
+
+// advanceWorldDeadline gives a world of op the deadline that it would have in a new operation of
+// its own, if that is earlier than its present deadline.
+func (s *State) advanceWorldDeadline(op *stop, e ending, timeout int64) {
+	w := e.world
+	if !s.follows(worldsHaveStopDeadlines) || op.open[w.rec.Generation] == 0 {
+		return
+	}
+	deadline := s.firstStopDeadline([]ending{e}, false, timeout)
+	if deadline < op.deadlineOf(w) {
+		s.setWorldDeadline(w, deadline)
+	}
+}
+
+// setWorldDeadline stores the deadline of w in its stop. With 0, that of the operation applies.
+func (s *State) setWorldDeadline(w *world, atNs int64) {
+	if atNs != w.rec.StopDeadlineNs {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.StopDeadlineNs = atNs })
+		s.armTimer(TimerWorldStop, w.rec)
+	}
+}
+
+// deadlineOf returns when op gives up the targets of w, apart from any leave-by time.
+func (op *stop) deadlineOf(w *world) int64 {
+	return min(op.rec.DeadlineNs, cmp.Or(w.rec.StopDeadlineNs, unbounded))
+}
+
+// worldStopDeadline returns the deadline that a world stores itself, while it has open targets.
+func (s *State) worldStopDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
+	op := s.stops[rec.Stop]
+	isAwaited := op != nil && op.open[rec.Generation] > 0
+	return s.withGrace(rec.StopDeadlineNs), isAwaited && rec.StopDeadlineNs != 0
+}
+
+// giveUpTargets gives up the open targets of w, as stopTimedOut does for a whole operation.
+func (s *State) giveUpTargets(w *world) {
+	op := s.stops[w.rec.Stop]
+	for _, i := range s.openTargets(op, w) {
+		s.expectLateReport(op, i)
+		s.finishTarget(op, w, i, OutcomeNoAnswer)
+	}
 }
 
 // openTargets returns the positions of the open targets of w, in the order of their ranks.
@@ -331,8 +381,7 @@ func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 }
 
 // endOverstay enforces the leave-by time of w in two steps. At that time it orders the hosts to
-// kill the programs that had to stop by themselves. After GiveUpNs it gives up the open targets of
-// w, as stopTimedOut does for a whole operation.
+// kill the programs that had to stop by themselves. After GiveUpNs it gives up the open targets.
 func (s *State) endOverstay(w *world) {
 	op := s.stops[w.rec.Stop]
 	for _, i := range s.joinedTargets(w) {
@@ -343,10 +392,7 @@ func (s *State) endOverstay(w *world) {
 		s.armTimer(TimerOverstay, w.rec)
 		return
 	}
-	for _, i := range s.openTargets(op, w) {
-		s.expectLateReport(op, i)
-		s.finishTarget(op, w, i, OutcomeNoAnswer)
-	}
+	s.giveUpTargets(w)
 }
 
 // joinedTargets returns the open targets of w that a host runs, but that got their orders

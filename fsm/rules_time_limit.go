@@ -12,7 +12,7 @@ import (
 //
 //	state      when                                       what limits it
 //	unplaced   it has no hosts                            nothing
-//	pulling    it only waits for its image                its agents (rules_image_wait.go)
+//	pulling    it only waits for an image of its job      its agents (rules_image_wait.go)
 //	running    it has hosts, and countsAsRunning          its time limit
 //	idle       it has hosts, but pauses, or waits for     max-grace, if it has one
 //	           other roles or further hosts
@@ -43,7 +43,7 @@ func (s *State) trackRunTime(w *world) {
 	placed := w.places.Len() > 0
 	pulls := s.onlyAwaitsImage(w)
 	runs := placed && !pulls && s.countsAsRunning(w, hasMaxGrace)
-	s.trackIdleTime(w, hasMaxGrace && placed && !runs && !pulls)
+	s.trackIdleTime(w, hasMaxGrace && placed && !runs && !pulls && !s.awaitsPullOfJob(w))
 
 	wasPlaced := w.rec.PlacedNs != 0
 	wasRunning := w.rec.RunningSinceNs != 0

@@ -61,6 +61,7 @@ const (
 	TimerOverstay                    // the end of a stop that was cut for one of its worlds; ID = generation
 	TimerIdle                        // the time for which a world may keep hosts without running; ID = generation
 	TimerDrain                       // a planned drain; ID = the host's number
+	TimerWorldStop                   // the deadline of a world in a stop that it shares with others; ID = generation
 
 	timerKinds // the number of kinds
 )

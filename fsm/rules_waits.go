@@ -11,11 +11,7 @@ import (
 
 // A rank that waits has not started.
 //
-// record.wait reports whether a rank waits. It may do so in two ways:
-//
-//	heldBack    The state has not let it start: it waits for a host, a peer, a pause or an image.
-//	            So it has certainly not run, and can move without a restart.
-//	unanswered  Its host has not accepted the order. That host may be dead, or may be starting it.
+// A rank waits in the phases heldBack and unanswered (rules_phases.go).
 //
 // A place leaves a host of the pool if none of its ranks may run, and the host is closed or
 // withholds one of its GPUs. That is checked when the host changes, and again before the release of
@@ -36,28 +32,6 @@ import (
 // TestJobs_PayNothingWhileTheyWait shows each kind of job under each kind of trouble. Scripts in
 // testdata: wait_moves.txt, wait_silent_host.txt and wait_patience.txt.
 
-// wait is the way in which a rank waits for its start.
-type wait uint8
-
-const (
-	noWait wait = iota
-	heldBack
-	unanswered
-)
-
-// wait returns how a rank waits. r may be nil.
-func (r *record) wait() wait {
-	switch {
-	case r.imageWait() != notWaiting:
-		return heldBack
-	case r.assigned() != musterv1.Assignment_STATE_ASSIGNED:
-		return noWait
-	case r.order == 0:
-		return heldBack
-	}
-	return unanswered
-}
-
 // anyRankOfPlace reports whether a rank in a place of w has some property.
 func (s *State) anyRankOfPlace(w *world, place uint32, has func(*record) bool) bool {
 	from, to := RanksOf(w.rec, place)
@@ -69,9 +43,9 @@ func (s *State) anyRankOfPlace(w *world, place uint32, has func(*record) bool) b
 	return false
 }
 
-func isHeldBack(r *record) bool { return r.wait() == heldBack }
+func isHeldBack(r *record) bool { return r.phase() == heldBack }
 
-func isUnanswered(r *record) bool { return r.wait() == unanswered }
+func isUnanswered(r *record) bool { return r.phase() == unanswered }
 
 // mayRunPlace reports whether the host of a place runs any of its ranks, or may start one.
 func (s *State) mayRunPlace(w *world, p *musterv1.PlaceRecord) bool {
@@ -200,7 +174,7 @@ func (s *State) drainAwaitsAnswer(w *world, h *host) bool {
 	}
 	// An agent that has joined since an order is about to get it, which only a stop prevents.
 	isAnswered := func(r *record) bool {
-		return r.wait() == noWait || (isUnanswered(r) && r.order < s.hostRecord(h).incarnation)
+		return !r.waits() || (isUnanswered(r) && r.order < s.hostRecord(h).incarnation)
 	}
 	return !slices.ContainsFunc(h.places, func(p *musterv1.PlaceRecord) bool {
 		return p.World == w.rec.World && s.anyRankOfPlace(w, p.Place, isAnswered)

@@ -237,6 +237,16 @@ func init() {
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			return worldTimes{ifSet(&rec.IdleSinceNs)}
 		},
+	}, {
+		kind:     TimerWorldStop,
+		brake:    ignoresBrake,
+		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.WorldStops }),
+		deadline: (*State).worldStopDeadline,
+		act:      onLiving((*State).giveUpTargets),
+		explain:  fixedText("its stop no longer waits for the ranks that have not ended"),
+		shift: func(rec *musterv1.WorldRecord) worldTimes {
+			return worldTimes{ifSet(&rec.StopDeadlineNs)}
+		},
 	}}
 }
 

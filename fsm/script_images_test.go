@@ -14,6 +14,8 @@ import (
 //
 //	upsert w [image=NAME mount=PATH] · restart w all exec [image=NAME mount=PATH]
 //	fetched w/0 [ORDER] [by=host:b] · exited w/0 [registry=failed]
+//	fetched w by=host:b prefetch=ok|failed
+//	pulls host:b          prints the images that a host is to prefetch
 //	pulls w               prints the image, the used time, and what each rank waits for
 
 func (o options) image() *musterv1.Image {
@@ -32,7 +34,15 @@ func fetched(host, rank *musterv1.ProcRef, order uint64) *musterv1.Answer {
 	return &musterv1.Answer{Body: &musterv1.Answer_Confirm{Confirm: confirm}}
 }
 
+func prefetched(host *musterv1.ProcRef, generation uint64, hasImage bool) *musterv1.Answer {
+	confirm := &musterv1.Confirm{Proc: host, Prefetched: []*musterv1.Confirm_Prefetched{{Generation: generation, HasImage: hasImage}}}
+	return &musterv1.Answer{Body: &musterv1.Answer_Confirm{Confirm: confirm}}
+}
+
 func (s *script) fetched(args []string, o options) *musterv1.Command {
+	if o.has("prefetch") {
+		return s.Answers(prefetched(s.ref(o["by"]), s.State.Record(fsm.AllRights(), args[0], 0).Generation, o["prefetch"] == "ok"))
+	}
 	rank := s.ref(args[0] + "@0")
 	host := s.State.HostOf(rank)
 	if o.has("by") {
@@ -42,6 +52,12 @@ func (s *script) fetched(args []string, o options) *musterv1.Command {
 }
 
 func (s *script) pulls(world string) (text string) {
+	if strings.HasPrefix(world, "host:") {
+		for _, o := range s.State.Notices(s.ref(world)).GetPrefetch() {
+			text += fmt.Sprintf("prefetch %s for %s\n", o.Exec.Image.Name, o.Proc.World)
+		}
+		return text
+	}
 	view, _ := s.State.View(&musterv1.ViewRequest{Worlds: []string{world}})
 	for _, w := range view.GetWorlds() {
 		exec := w.Spec.Exec

@@ -212,6 +212,7 @@ func (s *State) fitsWorldTimes(w *musterv1.WorldRecord) bool {
 		s.isDeadline(w.PausedUntilNs) &&
 		s.isDeadline(w.LeaveByNs) &&
 		s.isDeadline(w.GiveUpNs) &&
+		s.isDeadline(w.StopDeadlineNs) &&
 		isSpanUpTo(w.PauseNs, maxTimeout) &&
 		isSpanUpTo(w.StepTimeNs, maxTimeout) &&
 		isSpanUpTo(w.SaveIntervalNs, maxTimeout) &&

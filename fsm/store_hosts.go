@@ -57,6 +57,8 @@ type pool struct {
 	waiting *btree.BTreeG[*world]
 	// victims has the generations of the worlds that are to be preempted.
 	victims btree.Set[uint64]
+	// growing has the generations of the worlds with a growth and an image.
+	growing btree.Set[uint64]
 
 	// These fields serve the rules of version 1, in rules_version1.go.
 	demands []*countedDemand // of the waiting worlds
@@ -452,6 +454,15 @@ func (s *State) updateWaiting(w *world) {
 	s.pool.waiting.Set(w)
 	s.worldChanged(w)
 	s.pool.grown = true
+}
+
+// indexGrowth updates pool.growing for a living world.
+func (s *State) indexGrowth(rec *musterv1.WorldRecord) {
+	if rec.Growth != nil && hasImage(rec.Spec) {
+		s.pool.growing.Insert(rec.Generation)
+	} else {
+		s.pool.growing.Delete(rec.Generation)
+	}
 }
 
 // endWait removes w from the waiting worlds, if it is among them.

@@ -375,6 +375,7 @@ func (l *loader) loadWorld(rec *musterv1.WorldRecord) error {
 	if rec.Preemption != nil {
 		s.pool.victims.Insert(rec.Generation)
 	}
+	s.indexGrowth(rec)
 	w := newWorld()
 	w.rec = rec
 	s.hosted += hostedRanks(rec.Spec)

@@ -301,7 +301,7 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 	case hasProgram && w.rec.MasterPort == 0:
 		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the ranks meet")
 	case s.awaitsMaster(w) && s.anyPlaceLacksOrders(w):
-		addNote(r, "some ranks wait until the host of rank 0 has accepted its order")
+		addNote(r, "some ranks wait until the host of rank 0 has acted on its order")
 	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:
 		addNote(r, "the world has no program: its procs join by themselves")
 	}
@@ -345,6 +345,7 @@ func (s *State) explainSize(r *musterv1.ExplainResponse, w *world) {
 		text += ", and grows when there is room that no waiting job needs"
 	}
 	addNote(r, "%s", text)
+	s.explainPrefetch(r, w)
 }
 
 // explainPlaces notes two layouts that some programs do not expect: places of unequal sizes that

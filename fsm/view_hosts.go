@@ -341,9 +341,11 @@ type Program struct {
 	Rank  uint32
 	Order uint64 // the spawn order
 	Host  *musterv1.ProcRef
+	// Started is true once the host has reported the start.
+	Started bool
 }
 
-// Programs returns the programs of a world that run on hosts, from a rank on. One call visits a
+// Programs returns the programs of a world that hosts may run, from a rank on. One call visits a
 // bounded number of ranks. next is the rank from which to continue, or 0 if there are no more.
 func (s *State) Programs(world string, from uint32) (programs []Program, next uint32) {
 	w := s.worlds[world]
@@ -358,8 +360,10 @@ func (s *State) Programs(world string, from uint32) (programs []Program, next ui
 		}
 		rec := s.recs.at(slot)
 		h := s.hostOf(w, rank)
-		if rec.isRunning() && h != nil {
-			programs = append(programs, Program{Rank: rank, Order: rec.spawnedBy(), Host: s.hostRecord(h).ref()})
+		if rec.mayRun() && h != nil {
+			programs = append(programs, Program{
+				Rank: rank, Order: rec.spawnedBy(), Host: s.hostRecord(h).ref(), Started: rec.phase() == runStarted,
+			})
 		}
 	}
 	return programs, 0

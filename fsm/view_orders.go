@@ -27,7 +27,7 @@ import (
 //
 // A notice tells a program, through its host, that a preemption or a drain will end it, or that its
 // time limit is near. Notices are not confirmed. Each message replaces all earlier ones. It also
-// lists the runs with an image that may start (rules_image_wait.go).
+// lists the runs with an image that may start (rules_image_wait.go), and the images to prefetch.
 //
 // Scripts in testdata: hosts_orders.txt, hosts_gang.txt, gpus_unrequested.txt, jobs_roles.txt and
 // hosts_log_file_ends.txt. For notices: preempt_saves.txt, drain_by.txt, time_limit.txt.
@@ -329,7 +329,7 @@ func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 // Notices.
 
 // Notices returns the notices for the programs of a host. The list is empty if there are none at
-// present. The result is nil if none of these programs can get a notice, or if p is no present
+// present. The result is nil if the host cannot get any notice, or if p is no present
 // incarnation of a host.
 func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 	h := s.hostAt(p.GetRank())
@@ -340,6 +340,9 @@ func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 		return nil
 	}
 	var notices *musterv1.Notices
+	if s.mayPrefetch(h) {
+		notices = &musterv1.Notices{Host: p, Prefetch: s.prefetchOrders(h)}
+	}
 	for _, place := range h.places {
 		w := s.worlds[place.World].rec
 		mayGetNotices := w.Spec.GetPreemptible() || w.Spec.GetWarn() != nil || w.Move != nil
@@ -362,6 +365,48 @@ func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 		}
 	}
 	return notices
+}
+
+// prefetchOrders returns Notices.Prefetch. A host may never get those worlds, so it learns no more
+// of them than a pull needs.
+func (s *State) prefetchOrders(h *host) (orders []*musterv1.SpawnOrder) {
+	isOtherSecret := func(v *musterv1.SecretVariable) bool { return v.GetName() != imageCredentials }
+	for _, generation := range s.pool.growing.Keys() {
+		w := s.byGeneration[generation]
+		if !slices.Contains(w.rec.Growth.Hosts, h.rec.Number) || !h.serves(w.rec.Team) || !s.mustPrefetch(w, h) {
+			continue
+		}
+		exec := w.rec.Spec.Exec
+		orders = append(orders, &musterv1.SpawnOrder{
+			Proc:         id.Worker(w.rec.World, 0).Ref(0),
+			Generation:   generation,
+			Created:      w.rec.Created,
+			Replica:      w.rec.Replica,
+			Exec:         &musterv1.Exec{Image: exec.Image, Secrets: slices.DeleteFunc(slices.Clone(exec.Secrets), isOtherSecret)},
+			Owner:        w.rec.Owner,
+			UnixUser:     w.rec.UnixUser,
+			Unprivileged: w.rec.Unprivileged,
+			OnlyDevices:  true,
+			Private:      w.isPrivate(),
+		})
+	}
+	return orders
+}
+
+// explainPrefetch notes the hosts whose image the growth of w waits for.
+func (s *State) explainPrefetch(r *musterv1.ExplainResponse, w *world) {
+	if s.growthLacksImage(w) {
+		addNote(r, "it keeps running at its present size until the new hosts have its image")
+	}
+	var lacking []string
+	for _, number := range w.rec.Growth.GetWithoutImage() {
+		if h := s.hostAt(number); h != nil {
+			lacking = append(lacking, h.name)
+		}
+	}
+	if len(lacking) > 0 {
+		addNote(r, "%s could not get its image yet; see the agent's log", printNames(lacking))
+	}
 }
 
 // appendNotice appends the notice for the run with a spawn order, if it has one. A run that was

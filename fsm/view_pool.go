@@ -132,7 +132,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 		return true
 	})
 	if op := s.stops[w.rec.Stop]; op != nil {
-		pw.StopsByNs = op.rec.DeadlineNs
+		pw.StopsByNs = op.deadlineOf(w)
 	}
 	if at := w.rec.GiveUpNs; at != 0 {
 		pw.StopsByNs = min(pw.StopsByNs, at)

@@ -89,6 +89,8 @@ func (p *pacer) excuses(t fsm.Timer, deadlineNs, nowNs int64) bool {
 	switch t.Kind {
 	case fsm.TimerStart, fsm.TimerStop, fsm.TimerOverstay:
 		d = p.delays[delayKey{t.Kind, t.ID}]
+	case fsm.TimerWorldStop:
+		d = p.delays[delayKey{fsm.TimerOverstay, t.ID}]
 	case fsm.TimerEviction, fsm.TimerIdle, fsm.TimerFinish:
 		// These can count during a start, but also begin long after it.
 		d = p.delays[delayKey{fsm.TimerStart, t.ID}]

@@ -138,7 +138,8 @@ func (p *pass) planGrowths() {
 			isValid = p.mayKeepGrowth(w, growth)
 		}
 		best := p.bestGrowth(w)
-		if !isValid || len(best) > len(growth) {
+		usable := slices.DeleteFunc(slices.Clone(growth), w.lacksImageOn)
+		if !isValid || len(best) > len(usable) {
 			growth = best
 			p.setGrowth(w, best)
 		}
@@ -148,6 +149,13 @@ func (p *pass) planGrowths() {
 			return
 		}
 	}
+}
+
+// lacksImageOn reports whether a host could not get the image for the growth of w. That host stays
+// in the growth and keeps trying, until another host can replace it.
+func (w *world) lacksImageOn(n *node) bool {
+	_, lacks := slices.BinarySearch(w.Record.Growth.GetWithoutImage(), n.Record.Number)
+	return lacks
 }
 
 // mayKeepGrowth reports whether w may have a further place on each of some hosts.
@@ -176,7 +184,7 @@ func (p *pass) bestGrowth(w *world) []*node {
 		return nil
 	}
 	unneeded := func(n *node) fsm.Room {
-		if p.needs.hosts[n] {
+		if p.needs.hosts[n] || w.lacksImageOn(n) {
 			return fsm.Room{}
 		}
 		return n.free
