@@ -318,6 +318,10 @@ func (l *leadership) sendOrders(p *musterv1.ProcRef) {
 	for _, o := range orders {
 		l.complete(o.GetSpawn(), o.Id, secured)
 	}
+	for _, o := range notices.GetPrefetch() {
+		l.complete(o, 0, secured)
+		o.Pass = "" // the host runs no rank of that world
+	}
 	l.sessions.SendOrders(p, orders)
 	if notices != nil {
 		l.sessions.SendNotices(notices)

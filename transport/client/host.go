@@ -75,6 +75,7 @@ type hosting struct {
 	survivors    map[uint64]*musterv1.Survivor // by spawn order
 	notices      map[uint64]Notice             // by spawn order; nil until a leader has sent some
 	released     map[uint64]bool               // the runs with an image that may start, by spawn order
+	prefetches   map[prefetchKey]*prefetch
 	absence      absence
 }
 

@@ -55,6 +55,7 @@ func (h *hosting) setNotices(all *musterv1.Notices) {
 	}
 	h.notices = notices
 	h.setReleased(all.GetReleased())
+	h.setPrefetches(all.GetPrefetch())
 }
 
 // notify queues the call of the handler with the notice that a run has by then. h.mu must be held.

@@ -233,10 +233,11 @@ func (s *session) confirm() {
 		ports = m.host.masterPorts(s.confirmed)
 	}
 	fetched := s.newlyFetched()
-	if highest <= s.confirmed && len(ports) == 0 && len(fetched) == 0 {
+	prefetched := m.host.takePrefetchResults()
+	if highest <= s.confirmed && len(ports) == 0 && len(fetched) == 0 && len(prefetched) == 0 {
 		return
 	}
-	confirm := &musterv1.Confirm{Proc: m.Proc(), HighestOrder: highest, MasterPorts: ports, Fetched: fetched}
+	confirm := &musterv1.Confirm{Proc: m.Proc(), HighestOrder: highest, MasterPorts: ports, Fetched: fetched, Prefetched: prefetched}
 	s.confirmed = highest
 	s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Confirm{Confirm: confirm}}, nil)
 }

@@ -81,6 +81,7 @@ func confirm(c *musterv1.Confirm) error {
 	for _, run := range c.GetFetched() {
 		err = cmp.Or(err, heldRank("confirm.fetched", run.GetProc(), run.GetOrder()))
 	}
+	err = cmp.Or(err, atMost("confirm.prefetched", len(c.GetPrefetched()), maxHeld))
 	return cmp.Or(err, atMost("confirm.fetched", len(c.GetFetched()), maxHeld))
 }
 

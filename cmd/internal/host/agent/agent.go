@@ -49,11 +49,12 @@ type Agent struct {
 	pmi       pmi.Host
 	ordered   atomic.Bool // the host has received at least one spawn order
 
-	users    users
-	checks   checks
-	standbys standbys
-	commands sync.Map                      // the *command of each *client.Command that has started
-	member   atomic.Pointer[client.Member] // nil before the join
+	users      users
+	checks     checks
+	standbys   standbys
+	commands   sync.Map                      // the *command of each *client.Command that has started
+	prefetches sync.Map                      // the *musterv1.SpawnOrder of each call of Prefetch, by machine.Generation
+	member     atomic.Pointer[client.Member] // nil before the join
 
 	groups   *cgroup.Tree // nil if runs get no control groups
 	noLimits string       // why groups is nil

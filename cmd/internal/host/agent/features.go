@@ -22,6 +22,7 @@ var features = []string{
 	"no-torchrun",  // it knows Exec.NoTorchrun
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"pmi",          // it knows Exec.Mpi
+	"prefetch",     // it knows Notices.Prefetch
 	"private",      // it knows SpawnOrder.Private
 	"resume",       // it knows ExecSpawn.Claim
 	"script",       // it knows Exec.Script

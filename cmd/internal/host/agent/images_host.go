@@ -128,7 +128,9 @@ func (a *Agent) endIdleContainers(ctx context.Context) {
 		case <-time.After(idleCheckInterval):
 		}
 		checkBegan := time.Now()
-		idle := slices.DeleteFunc(a.images.Records(), func(r images.Record) bool { return a.runsWorld(r.World.Number) })
+		a.endUsedPrefetches()
+		isInUse := func(r images.Record) bool { return a.runsWorld(r.World.Number) || a.isPrefetching(r.World) }
+		idle := slices.DeleteFunc(a.images.Records(), isInUse)
 		if len(idle) == 0 {
 			continue
 		}
