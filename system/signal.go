@@ -43,10 +43,12 @@ func (s *System) Signal(
 	}
 	timeout := time.NewTimer(signalTimeout)
 	defer timeout.Stop()
+	hasAnswered := map[id.Member]bool{}
 waiting:
 	for range hosts {
 		select {
 		case a := <-answers:
+			hasAnswered[id.MemberOf(a.GetHost())] = true
 			for _, order := range a.GetOrders() {
 				delete(missed, order) // a rank counts as missed until its host answers
 			}
@@ -57,21 +59,24 @@ waiting:
 		}
 	}
 	r.Delivered = r.Running - uint32(len(missed))
-	for _, rank := range missed {
-		r.Missed = append(r.Missed, rank)
+	for _, p := range missed {
+		r.Missed = append(r.Missed, p.Rank)
+		if !p.Started && hasAnswered[id.MemberOf(p.Host)] {
+			r.Unstarted++
+		}
 	}
 	slices.Sort(r.Missed)
 	r.Missed = r.Missed[:min(len(r.Missed), maxMissed)]
 	return r, nil
 }
 
-// signalTargets returns the message for each host that runs a requested program, and the ranks of
-// those programs by spawn order. It reads the state in pages, and authorizes the caller for each.
+// signalTargets returns the message for each host that runs a requested program, and those
+// programs by spawn order. It reads the state in pages, and authorizes the caller for each.
 func (l *leadership) signalTargets(
 	caller *musterv1.Caller, q *musterv1.SignalRequest,
-) (hosts map[id.Member]*musterv1.RankSignal, ranks map[uint64]uint32, err error) {
+) (hosts map[id.Member]*musterv1.RankSignal, ranks map[uint64]fsm.Program, err error) {
 	hosts = map[id.Member]*musterv1.RankSignal{}
-	ranks = map[uint64]uint32{}
+	ranks = map[uint64]fsm.Program{}
 	from := uint32(0)
 	if q.GetOneRank() {
 		from = q.GetRank()
@@ -95,7 +100,7 @@ func (l *leadership) signalTargets(
 				hosts[host] = &musterv1.RankSignal{Host: p.Host, Signal: q.GetSignal(), Scope: q.GetScope()}
 			}
 			hosts[host].Orders = append(hosts[host].Orders, p.Order)
-			ranks[p.Order] = p.Rank
+			ranks[p.Order] = p
 		}
 		if from == 0 || q.GetOneRank() {
 			return hosts, ranks, nil

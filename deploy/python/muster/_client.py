@@ -494,6 +494,7 @@ class Client:
             return api.SignalResponse(
                 running=sum(answer.running for answer in answers), delivered=sum(answer.delivered for answer in answers),
                 missed=[missed for answer in answers for missed in answer.missed],
+                unstarted=sum(answer.unstarted for answer in answers),
             )
 
         world = _names.full_name(self, world)

@@ -43,7 +43,7 @@ it once, or not at all: if some have not, the command names their ranks and fail
 					return cluster.Signal(ctx, req)
 				},
 				write: func(t *render.Buffer, _ string, answer *musterv1.SignalResponse) {
-					running := render.Plural(answer.GetRunning(), "running rank")
+					running := render.Plural(answer.GetRunning()-answer.GetUnstarted(), "running rank")
 					t.Line("Sent %s to %d of %s.", signal.Name(), answer.GetDelivered(), running)
 				},
 				title:         "%s: ",
@@ -55,7 +55,7 @@ it once, or not at all: if some have not, the command names their ranks and fail
 	}
 }
 
-// checkDelivered returns an error that names the running ranks that have not received a signal.
+// checkDelivered returns an error that names the ranks that have not received a signal.
 func checkDelivered(answer *musterv1.SignalResponse) error {
 	missed := answer.GetRunning() - answer.GetDelivered()
 	if missed == 0 {
@@ -65,5 +65,13 @@ func checkDelivered(answer *musterv1.SignalResponse) error {
 	if more := int(missed) - len(answer.GetMissed()); more > 0 {
 		ranks += fmt.Sprintf(" and %d more", more)
 	}
-	return fmt.Errorf("not sent to ranks %s: their hosts did not answer, or the programs had just ended", ranks)
+	const unanswered = "their hosts did not answer, or the programs had just ended"
+	switch unstarted := answer.GetUnstarted(); unstarted {
+	case 0:
+		return fmt.Errorf("not sent to ranks %s: %s", ranks, unanswered)
+	case missed:
+		return fmt.Errorf("not sent to ranks %s: they have not started yet; 'muster explain' shows what they wait for", ranks)
+	default:
+		return fmt.Errorf("not sent to ranks %s: %d had not started yet; for the others, %s", ranks, unstarted, unanswered)
+	}
 }
