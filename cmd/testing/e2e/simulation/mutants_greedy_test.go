@@ -11,6 +11,9 @@ var greedyMutants = []mutant{
 	{"a preemption cuts no grace", "quota", "fsm/rules_stop_deadline.go", []string{
 		"w.rec.Spec.GetPreemptible()", "w.rec.Spec.GetPreemptible() && false",
 	}},
+	{"a stop during a drain cuts the grace of a neighbour", "outcome", "fsm/rules_stop_deadline.go", []string{
+		"if s.follows(worldsHaveStopDeadlines) {", "if false {",
+	}},
 	{"an idle world keeps its hosts", "holding", "fsm/rules_time_limit.go", []string{
 		"hasMaxGrace && placed && !runs", "hasMaxGrace && placed && !runs && false",
 	}},

@@ -63,6 +63,9 @@ func RunGreedy(cfg Config) {
 			for round := 0; round < greedyRounds && len(cfg.Record.Violations()) == 0; round++ {
 				d.play(fmt.Sprintf("%s-%d", host.Name, round))
 			}
+			if len(cfg.Record.Violations()) == 0 {
+				d.cancelDuringDrain()
+			}
 		})
 	}
 	duels.Wait()

@@ -99,6 +99,42 @@ func RunPulls(cfg Config) {
 		time.Sleep(pullTimeout)
 		living = slices.DeleteFunc(living, func(one pullCase) bool { return one.check(&cfg, admin) })
 	}
+	if len(cfg.Record.Violations()) == 0 {
+		checkGrowth(&cfg, admin)
+	}
+}
+
+// checkGrowth demands that an elastic world runs while a new host pulls its image, and then grows.
+// During its first pull, a signal must find that its ranks have not started.
+func checkGrowth(cfg *Config, admin *client.Cluster) {
+	const name, pull = "elastic", 20 * time.Second
+	all, newHost := uint32(len(cfg.Hosts)), cfg.Hosts[0].Name
+	expect := func(after time.Duration, ranks uint32) {
+		time.Sleep(after)
+		running := slices.DeleteFunc(cfg.Record.Runs(), func(r Run) bool { return r.World != name || r.End != "" })
+		if len(running) != int(ranks) {
+			cfg.Record.Failf(PullWait, time.Now(), []string{name}, "%s runs %d ranks, and not %d", name, len(running), ranks)
+		}
+	}
+	spec := &musterv1.WorldSpec{
+		World: name, Shape: &musterv1.Shape{Dims: []uint32{1}}, ProcsPerHost: 1, DistinctHosts: true,
+		Exec: execOf(cfg, Script{StepTime: time.Hour}), Restart: &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL},
+		Elastic: &musterv1.Elastic{MinProcs: 1, MaxProcs: all, GrowAfterNs: int64(time.Second)},
+	}
+	spec.Exec.Image = Image{Takes: pull}.pinned()
+	insist(cfg, name, admin.ScheduleHost, &musterv1.ScheduleHostRequest{Host: newHost, State: musterv1.Scheduling_STATE_CORDONED})
+	insist(cfg, name, admin.UpsertWorld, &musterv1.UpsertWorldRequest{Spec: spec})
+	expect(pull/4, 0)
+	answer := insist(cfg, name, admin.Signal, &musterv1.SignalRequest{World: name, Signal: 10})
+	if answer.GetUnstarted() != all-1 {
+		cfg.Record.Failf(PullCharge, time.Now(), []string{name}, "a signal during a pull blames the hosts: {%v}", answer)
+	}
+	expect(pull, all-1)
+	insist(cfg, name, admin.ScheduleHost, &musterv1.ScheduleHostRequest{Host: newHost})
+	expect(pull/4, all-1)
+	expect(pull, all)
+	insist(cfg, name, admin.Stop, &musterv1.StopRequest{Worlds: []string{name}})
+	expect(pull/4, 0)
 }
 
 func onAllHosts(cfg *Config, name string) *musterv1.WorldSpec {

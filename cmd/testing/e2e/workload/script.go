@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
@@ -31,6 +32,16 @@ type Script struct {
 	Linger time.Duration
 	// Claims lets programs join as their ranks. They then confirm a stop, and go on running.
 	Claims bool `json:",omitempty"`
+	// SlowStop lets a program that Claims use its whole grace period before it confirms a stop.
+	SlowStop bool `json:",omitempty"`
+}
+
+// slowStop is the client.Handler of Script.SlowStop.
+type slowStop struct{}
+
+func (slowStop) Stop(ctx context.Context, _ *musterv1.StopOrder) client.StopOutcome {
+	<-ctx.Done()
+	return client.StopOutcome{}
 }
 
 // Trouble is a failure of a program's own; empty for none.
@@ -80,8 +91,11 @@ func Act(ctx context.Context, argument string, p Process) (code int, err error) 
 		pass := p.Getenv("MUSTER_TOKEN")
 		c := p.ConnectAs(p.Host, pass)
 		defer c.Close()
-		// The run may have been replaced already.
-		_, _ = c.Join(ctx, client.MemberConfig{World: a.run.World, Generation: a.run.Generation, Rank: a.run.Rank, Machine: p.Host, Pass: pass})
+		member := client.MemberConfig{World: a.run.World, Generation: a.run.Generation, Rank: a.run.Rank, Machine: p.Host, Pass: pass}
+		if a.script.SlowStop {
+			member.Handler = slowStop{}
+		}
+		_, _ = c.Join(ctx, member) // The run may have been replaced already.
 	}
 	if p.Begins != nil {
 		a.run.End = a.wait(ctx, p.Begins)
