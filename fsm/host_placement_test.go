@@ -179,12 +179,12 @@ func TestPlacement_ResumesInALaterEntry(t *testing.T) {
 }
 
 // A rank restarts elsewhere, since its host no longer offers its device. No order for a next run
-// reaches that host, so a verdict must end the old run.
+// reaches that host, so a verdict must end the old run. Newer rules stop the rank first.
 func TestPlace_ThatIsTakenBackEndsItsRuns(t *testing.T) {
 	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}}
 	s.Manual = true
 	for _, line := range []string{
-		"term", "set max-grace:-1", "join host:a slots=2 devices=0,1", "upsert w shape=2 per=1 exec port=7000 devices=1 keep",
+		"term version=5", "set max-grace:-1", "join host:a slots=2 devices=0,1", "upsert w shape=2 per=1 exec port=7000 devices=1 keep",
 		"obey", "join host:a slots=2 devices=0 resumes", "hello host:a held=w/0,w/1",
 	} {
 		_, err := s.line("quiet " + line)
