@@ -38,6 +38,7 @@ func TestPlacement_Ranks(t *testing.T) {
 			for place, want := range c.want {
 				orders := m.State.Orders(m.State.HostOf(id.Worker("w", want[0]).Ref(0)))
 				require.Len(t, orders, int(want[1]-want[0]), "place %d", place)
+				m.Apply(m.Answers(startOf(orders[0]))) // the other places wait for rank 0
 				for i, o := range orders {
 					s := o.GetSpawn()
 					require.Equal(t, want[0]+uint32(i), s.Proc.Rank)
@@ -178,12 +179,12 @@ func TestPlacement_ResumesInALaterEntry(t *testing.T) {
 }
 
 // A rank restarts elsewhere, since its host no longer offers its device. No order for a next run
-// reaches that host, so a verdict must end the old run.
+// reaches that host, so a verdict must end the old run. Newer rules stop the rank first.
 func TestPlace_ThatIsTakenBackEndsItsRuns(t *testing.T) {
 	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}}
 	s.Manual = true
 	for _, line := range []string{
-		"term", "set max-grace:-1", "join host:a slots=2 devices=0,1", "upsert w shape=2 per=1 exec port=7000 devices=1 keep",
+		"term version=5", "set max-grace:-1", "join host:a slots=2 devices=0,1", "upsert w shape=2 per=1 exec port=7000 devices=1 keep",
 		"obey", "join host:a slots=2 devices=0 resumes", "hello host:a held=w/0,w/1",
 	} {
 		_, err := s.line("quiet " + line)
