@@ -94,6 +94,7 @@ func shortenSummary(v *musterv1.JobSummary) {
 	v.LabelsCut = len(kept) < len(v.Labels)
 	v.Labels = kept
 	v.Command = cutText(v.Command, maxPastTexts-labelBytes-len(v.Reason)-len(v.Hosts))
+	shortenBatchRecord(v.Batch)
 	v.OnlyHistory = true
 }
 
@@ -158,6 +159,10 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 		totals = s.totalsWithHosts(w)
 		joinedRanks = w.joined
 		allocatedGPUs = uint32(w.allocation.GPUs)
+		hasRun := totals.StartedUnixMs != 0 || rec.Attempt > 1 || w.joined > 0
+		if hasRun {
+			totals.LatestRun = s.latestRun(w, maxListedRanks)
+		}
 	} else {
 		totals = s.totalsOf(rec, Room{})
 	}
@@ -165,6 +170,8 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 
 	v := newSummary(headOfWorld(rec), rec.Spec, totals)
 	v.Labels = rec.Labels
+	v.Batch = s.batchRecord(rec.Labels, rec.Spec)
+	v.LatestRun = totals.LatestRun
 	v.Ranks = cmp.Or(wantedRanks, joinedRanks) // an open world wants no definite number
 	// The first count that is not 0 applies: the GPUs that it has now, has had, or asks for.
 	v.Gpus = cmp.Or(allocatedGPUs, rec.Totals.GetGpus(), wantedGPUs)
@@ -197,8 +204,18 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 	first := j.roles[0].spec()
 	v := newSummary(j.head(), first.World, totals)
 	v.Labels = first.Labels
+	v.Batch = s.batchRecord(first.Labels, first.World)
+	switch {
+	case j.hasOneWorld() && len(worlds) == 1:
+		v.LatestRun = s.latestRun(worlds[0], maxListedRanks)
+	case j.hasOneWorld() && j.hasEnded():
+		v.LatestRun = totals.LatestRun
+	}
 	v.Restarts = max(v.Restarts, j.rec.Restarts)
 	j.summarizeRoles(v)
+	if j.hasEnded() && s.follows(jobsHaveBatchRecords) {
+		s.raiseToDefaultLimit(v, j)
+	}
 	if allocatedGPUs != 0 {
 		v.Gpus = allocatedGPUs
 	}
@@ -303,6 +320,17 @@ func (j *job) summarizeRoles(v *musterv1.JobSummary) {
 		v.Ranks += ranks * replicasOf(role)
 		v.Gpus += gpus * replicasOf(role)
 		v.TimeLimitNs = max(v.TimeLimitNs, role.World.TimeLimitNs)
+	}
+}
+
+// raiseToDefaultLimit adds the team's default time limit to the summary of a job without worlds.
+func (s *State) raiseToDefaultLimit(v *musterv1.JobSummary, j *job) {
+	for _, r := range j.roles {
+		spec := r.spec().World
+		takesDefault := spec.TimeLimitNs == 0 && spec.Exec != nil && !OnlyReserved(spec)
+		if takesDefault {
+			v.TimeLimitNs = max(v.TimeLimitNs, s.termsOf(j).TimeLimitNs)
+		}
 	}
 }
 
@@ -431,16 +459,21 @@ func foldHosts(t *musterv1.Totals) string {
 	slices.SortFunc(names, func(a, b string) int { // shorter numbers come first, so gpu9 precedes gpu10
 		return cmp.Or(cmp.Compare(trimHostNumber(a), trimHostNumber(b)), len(a)-len(b), cmp.Compare(a, b))
 	})
-	var groups []string
+	groups := groupHosts(names)
+	if t.MoreHosts {
+		groups = append(groups, "...")
+	}
+	return strings.Join(groups, ",")
+}
+
+// groupHosts folds each run of names with consecutive numbers, and keeps their order.
+func groupHosts(names []string) (groups []string) {
 	for len(names) > 0 {
 		group, n := foldFirstHosts(names)
 		groups = append(groups, group)
 		names = names[n:]
 	}
-	if t.MoreHosts {
-		groups = append(groups, "...")
-	}
-	return strings.Join(groups, ",")
+	return groups
 }
 
 // foldFirstHosts folds the first name together with the following names that continue its number.
@@ -568,12 +601,14 @@ func (s *State) closeTotals(w *world) *musterv1.Totals {
 		return nil
 	}
 	t := s.totalsWithHosts(w)
+	t.LatestRun = s.finalRun(w)
 	// The host of the first cause belongs in the list, although the world may have lost it.
 	if machine := w.rec.FirstCause.GetMachine(); machine != "" {
 		addHostName(t, machine)
 	}
 	if r, _ := s.roleOf(w.rec); r != nil {
 		sum := r.job.totals()
+		sum.LatestRun = t.LatestRun
 		r.job.addTotals(sum, t, s.runTime(w.rec))
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.Totals = sum })
 	}
@@ -626,6 +661,7 @@ func (s *State) reopenTotals(rec *musterv1.JobRecord) {
 func fitsTotals(t *musterv1.Totals) bool {
 	return hostBytes(t.GetHosts()) <= maxHostBytes &&
 		fits(t.GetAccount(), 0) &&
+		proto.Size(t.GetLatestRun()) <= maxRunBytes &&
 		len(t.GetSubmitter()) <= maxSubmitter &&
 		len(t.ProtoReflect().GetUnknown()) <= MaxName
 }

@@ -15,7 +15,7 @@ import (
 //	from the refusal of another value   permitName refuses any value
 
 func isPrivateLabel(l *musterv1.Label) bool {
-	return l.GetKey() == ".y-account" || l.GetKey() == ".z-comment"
+	return l.GetKey() == accountLabel || l.GetKey() == commentLabel
 }
 
 func hasPrivateLabel(labels []*musterv1.Label) bool {

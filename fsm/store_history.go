@@ -86,6 +86,9 @@ func (s *State) fitsPast(p *pastJob) bool {
 	if s.follows(summariesAreTyped) {
 		maxBytes += maxSubmitter + 16 // with its tag, and the way of the failure
 	}
+	if s.follows(jobsHaveBatchRecords) {
+		maxBytes += maxBatchBytes + maxRunBytes
+	}
 	isBounded := fitsWorldName(p.name) && len(p.encoded) <= maxBytes
 	hasEnded := isFinal(p.status) && p.ended > 0 && s.arePast(p.endedNs)
 	hasDrawnNumbers := p.generation > 0 && s.areDrawn(p.ended, p.generation)

@@ -423,15 +423,8 @@ func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 // the worlds of a job, and a job that waits for others has none yet.
 func (s *State) viewSummaryOfJob(j *job) *musterv1.JobSummary {
 	v := s.summarizeJob(j)
-	if j.hasEnded() || !j.awaitsOthers() {
-		return v
-	}
-	for _, r := range j.roles {
-		spec := r.spec().World
-		takesDefault := spec.TimeLimitNs == 0 && spec.Exec != nil && !OnlyReserved(spec)
-		if takesDefault {
-			v.TimeLimitNs = max(v.TimeLimitNs, s.termsOf(j).TimeLimitNs)
-		}
+	if !j.hasEnded() && j.awaitsOthers() {
+		s.raiseToDefaultLimit(v, j)
 	}
 	return v
 }
@@ -452,6 +445,7 @@ func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, isBrief bool) *mus
 	v.Labels = rec.Labels
 	v.Ranks, v.Gpus = sizeOfSpec(rec.Spec)
 	if !isBrief {
+		v.Batch = s.batchRecord(rec.Labels, rec.Spec)
 		v.Command = printCommand(rec.Spec.Exec)
 		v.Reason = rec.Condition.Reason
 		v.Account = timeAccount(rec, s.core.ClockNs)
@@ -532,6 +526,7 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 	}
 	if l.q.Brief && !isFinal(v.Status) {
 		v.Command, v.Reason, v.Account = "", "", nil
+		v.Batch = nil // It would double the labels of a long queue.
 	}
 	l.jobs = append(l.jobs, v)
 	l.bytes += boundSummaryBytes(v)
@@ -547,7 +542,8 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 // it adds up the texts, which is several times as fast as proto.Size.
 func boundSummaryBytes(v *musterv1.JobSummary) int {
 	const numbersAndTags, tagsOfLabel = 96, 9
-	if v.Status != musterv1.Status_STATUS_PENDING || v.StartedUnixMs != 0 || v.Parts != nil || v.Account != nil {
+	hasMessages := v.Parts != nil || v.Account != nil || v.Batch != nil || v.LatestRun != nil
+	if v.Status != musterv1.Status_STATUS_PENDING || v.StartedUnixMs != 0 || hasMessages {
 		return proto.Size(v)
 	}
 	n := numbersAndTags + len(v.Job) + len(v.Owner) + len(v.Team) + len(v.Submitter) + len(v.Command) + len(v.Reason) + len(v.Hosts)

@@ -17,7 +17,7 @@ import (
 //	WorldView    the texts of its program, its upload, output files and receiver of events, and the
 //	             last lines of its causes
 //	JobView      the same, for each role and for its first cause
-//	JobSummary   its command line
+//	JobSummary   its command line, and the account, QOS and comment of its batch record
 //	ProcView     its last lines, the causes of its failed actors, and the notes of its standby
 //
 // The first three also lose their private labels (rules_private_labels.go), and the finding of
@@ -56,9 +56,7 @@ func (c concealer) visit(m protoreflect.Message) {
 		}
 	case *musterv1.JobSummary:
 		if v.Private && c.hidesJob(v.Job, v.Generation) {
-			v.Command = privateText
-			v.Trouble = concealedTrouble(v.Trouble)
-			v.Labels = withoutPrivateLabels(v.Labels)
+			concealSummary(v)
 		}
 	case *musterv1.ProcView: // this view does not show whether its world is private
 		hasWords := v.Assignment.GetExit().GetLastLines() != "" || len(v.FailedActors) > 0 || v.Usage.GetStandby() != nil
@@ -186,6 +184,16 @@ func concealJob(v *musterv1.JobView) {
 		role.Labels = withoutPrivateLabels(role.Labels)
 	}
 	v.FirstCause = concealedCause(v.FirstCause)
+}
+
+func concealSummary(v *musterv1.JobSummary) {
+	v.Command = privateText
+	v.Trouble = concealedTrouble(v.Trouble)
+	v.Labels = withoutPrivateLabels(v.Labels)
+	if v.Batch != nil {
+		v.Batch = proto.CloneOf(v.Batch)
+		v.Batch.Account, v.Batch.Qos, v.Batch.Comment = nil, nil, nil
+	}
 }
 
 func concealProc(v *musterv1.ProcView) {

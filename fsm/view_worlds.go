@@ -487,6 +487,7 @@ func (c capturedWorld) view() *musterv1.WorldView {
 		Stop: rec.Stop, StoppedBy: rec.StoppedBy, PreemptedAtNs: rec.Preemption.GetDeadlineNs(),
 	}
 	v.Wanted, _ = wantedSize(rec.Spec)
+	v.RunStartedUnixMs = runStartMs(rec, c.clockNs)
 	v.Slow = slowRankOf(rec)
 	v.Failure = failureOf(rec.Condition.GetStatus(), rec.FirstCause)
 	if c.hidesURL {
