@@ -71,7 +71,7 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 }
 
 // cutZone splits an upper-case time into its zone, which may be nil, and the rest. Names of zones
-// are not unique, so it accepts only offsets, names of UTC, and the name of now's zone.
+// are not unique, so it accepts only offsets, names of UTC, and the names of the local zone.
 func cutZone(text string, now time.Time) (rest string, zone *time.Location, err error) {
 	m := timeZone().FindStringSubmatch(text)
 	if m == nil {
@@ -79,7 +79,6 @@ func cutZone(text string, now time.Time) (rest string, zone *time.Location, err 
 	}
 	clock, signedHours, minutesText, name, year := m[1], m[2], m[3], m[4], m[5]
 	rest = strings.TrimSuffix(text, m[0]) + clock + year
-	local, localOffset := now.Zone()
 	switch name {
 	case "":
 		hours, _ := strconv.Atoi(signedHours[1:])
@@ -94,10 +93,14 @@ func cutZone(text string, now time.Time) (rest string, zone *time.Location, err 
 		return rest, time.FixedZone("", offset), nil
 	case "Z", "UTC", "GMT":
 		return rest, time.UTC, nil
-	case local:
-		return rest, time.FixedZone(local, localOffset), nil
 	case "AM", "PM":
 		return "", nil, errors.New("give the time with 24 hours, such as 16:12:30")
+	}
+	for months := range 12 { // In winter, a time may be from the summer.
+		local, offset := now.AddDate(0, -months, 0).Zone()
+		if strings.EqualFold(local, name) {
+			return rest, time.FixedZone(local, offset), nil
+		}
 	}
 	return "", nil, fmt.Errorf("the zone %s is unknown or ambiguous; write UTC, or an offset such as +01:00", name)
 }
