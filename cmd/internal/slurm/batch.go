@@ -27,9 +27,9 @@ const BatchVariable = "MUSTER_SBATCH"
 // NodeVariable is the environment variable with the socket at which srun reaches its batch node.
 const NodeVariable = "MUSTER_SBATCH_SOCKET"
 
-// These labels carry the data for squeue and sacct, since a listing of jobs omits their variables.
-// Empty labels are left out. The history keeps only about 100 bytes of labels, in the order of
-// their keys, so the prefixes x, y and z rank them by importance.
+// These labels carry the data for squeue and sacct, and fsm.BatchRecordOf reads them. Empty labels
+// are left out. For clients that know no batch records, the history keeps about 100 bytes of labels
+// in the order of their keys, so the prefixes x, y and z rank them by importance.
 const (
 	// LabelName has Batch.Name. The cluster knows it as the title of a job.
 	LabelName = ".title"
@@ -41,6 +41,8 @@ const (
 	// Servers know these two keys, and hide them if the job is private.
 	LabelAccount = ".y-account"
 	LabelComment = ".z-comment"
+	// LabelQOS is absent for a private job. Servers then read Batch.QOS from its JSON.
+	LabelQOS = ".z-qos"
 )
 
 // Batch holds the settings of sbatch that have no place in Muster's spec. It is stored as JSON, and

@@ -27,6 +27,8 @@ type Option struct {
 	letter  string
 	aliases []string
 	value   valueKind
+
+	needsWholeName bool
 }
 
 // Use says what Muster does with an option. At a terminal, none is dropped in silence.
@@ -76,6 +78,15 @@ func declare(list string, use Use, instead string) (options Options) {
 		}
 		o.Name, o.aliases = names[0], names[1:]
 		options = append(options, o)
+	}
+	return options
+}
+
+// Unabbreviated lets options match only by their whole names. An option of a newer Slurm must not
+// make an abbreviation ambiguous that scripts use, as --consolidate-segments would --cons.
+func (options Options) Unabbreviated() Options {
+	for _, o := range options {
+		o.needsWholeName = true
 	}
 	return options
 }
@@ -248,7 +259,7 @@ func (p *parser) lookUp(name string) (*Option, error) {
 		if slices.Contains(names, name) {
 			return o, nil
 		}
-		if slices.ContainsFunc(names, func(long string) bool { return strings.HasPrefix(long, name) }) {
+		if !o.needsWholeName && slices.ContainsFunc(names, func(long string) bool { return strings.HasPrefix(long, name) }) {
 			candidates = append(candidates, o.Name)
 		}
 	}

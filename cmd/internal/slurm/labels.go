@@ -9,7 +9,7 @@ import (
 // Labels of hosts that options select by.
 const (
 	PartitionLabel = "partition"
-	gpuLabel       = "gpu"
+	GPULabel       = "gpu"
 )
 
 // DefaultPartition is the partition of hosts without PartitionLabel, and of jobs that name none.
@@ -41,7 +41,7 @@ func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error
 		return nil, nil, setting.Errorf("invalid partition specified: no host has that as its label partition; see 'muster sinfo'")
 	}
 	if s.GPUType != "" {
-		models := labelsWhere(pool, func(key, value string) bool { return key == gpuLabel && isModel(value, s.GPUType) })
+		models := labelsWhere(pool, func(key, value string) bool { return key == GPULabel && isModel(value, s.GPUType) })
 		sets = combine(sets, models)
 		if len(sets) == 0 {
 			return nil, nil, s.gpuTypeSetting.Errorf("no host has that type in its label gpu: omit the type, or see 'muster hosts'")
@@ -66,7 +66,7 @@ func constraintSets(pool []Host, constraint string) (sets []labelSet) {
 		together := []labelSet{{}}
 		for _, feature := range strings.SplitN(strings.ReplaceAll(alternative, ",", "&"), "&", maxLabelSets) {
 			together = combine(together, labelsWhere(pool, func(key, value string) bool {
-				namesModel := key == gpuLabel && isModel(value, feature)
+				namesModel := key == GPULabel && isModel(value, feature)
 				return feature == key || feature == value || feature == key+"="+value || namesModel
 			}))
 		}

@@ -29,6 +29,9 @@ func sharedOptions() Options {
 		Refused("bb= bbf=", "copy the files in the script"),
 		Refused("uid= gid=", "a job runs as its submitter"),
 		Refused("container=", "give the root directory of that bundle to --container-image"),
+		Site("segment= spread-segments consolidate-segments stepmgr oom-kill-step[=] extra=").Unabbreviated(),
+		Refused("tres-bind=", "use --gpu-bind").Unabbreviated(),
+		Refused("container-id=", "use --container-image").Unabbreviated(),
 		pyxisOptions(),
 	)
 }
@@ -39,6 +42,7 @@ var SbatchOptions = sync.OnceValue(func() Options {
 		Works(`wrap= parsable W|wait test-only a|array= d|dependency= kill-on-invalid-dep= requeue no-requeue signal=
 			p|partition= C|constraint= mincpus= m|distribution= comment= wait-all-nodes= ignore-pbs`),
 		Site("get-user-env[=] batch="),
+		Site("resv-ports[=]").Unabbreviated(),
 		Refused("export-file=", "export the variables, or use --export"),
 	)
 })
@@ -50,6 +54,8 @@ var SrunOptions = sync.OnceValue(func() Options {
 			mpi= E|preserve-env X|disable-status quit-on-interrupt accel-bind= pty`),
 		Site(`cpu-bind|cpu_bind= p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
 			slurmd-debug= msg-timeout= compress[=] x11[=]`),
+		Refused("external-launcher", "use --overlap").Unabbreviated(),
+		Refused("wait-for-children", "let the task wait for its children").Unabbreviated(),
 		Refused("test-only", "omit it inside a job"),
 		Refused("multi-prog", "let one script choose its program by $SLURM_PROCID"),
 		Refused("prolog= epilog= task-prolog= task-epilog=", "run that program in the script, or in a wrapper of the task"),

@@ -1,6 +1,7 @@
 // Package batch has Slurm's commands, such as sbatch, srun, squeue, sacct and scontrol. They
-// translate to Muster's jobs and back, so the servers know nothing of Slurm. Package slurm has the
-// forms that they read and write, and package batchnode what happens inside a job.
+// translate to Muster's jobs and back. The servers schedule those like any other, but keep a batch
+// record for each (fsm.BatchRecordOf), and word their advice for sbatch. Package slurm has the
+// forms that the commands read and write, and package batchnode what happens inside a job.
 //
 // A job of sbatch is a world with Exec.Steps, and one rank for each node. With dependencies it is
 // the only role of a job, and with --array the tasks of an array. Slurm's id is the generation of

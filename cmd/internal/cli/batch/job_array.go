@@ -17,6 +17,8 @@ type arrayRows struct {
 	worlds map[uint32]*musterv1.WorldView
 	rows   []*jobRow
 	shared map[outcome]*jobRow
+
+	lastIndex uint32
 }
 
 // readArray returns the rows of the elements that ids select, or of all elements if ids is nil.
@@ -154,6 +156,9 @@ func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.Worl
 	whole.jobSpec = spec
 	whole.spec = spec.Roles[0].World
 	whole.atOnce = spec.Array.GetAtOnce()
+	for _, r := range spec.Array.GetRanges() {
+		a.lastIndex = max(a.lastIndex, r.Last-(r.Last-r.First)%max(r.Step, 1))
+	}
 	for _, w := range worlds {
 		index := w.Replica.GetNumber()
 		isLatest := w.Generation > a.worlds[index].GetGeneration()
@@ -172,6 +177,7 @@ func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 		r := a.newRow()
 		r.rawID = w.Generation
 		r.indexes = []uint32{task.Index}
+		r.hasArrayID = task.Index == a.lastIndex
 		r.setWorld(w)
 		hasRun := r.hasStarted() || r.restarts > 0
 		isCurrent := !r.state.hasEnded() || w.Condition.Status == task.Status
@@ -197,7 +203,7 @@ func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 func (a *arrayRows) newRow() *jobRow {
 	w := a.whole
 	r := &jobRow{
-		job: w.job, rawID: w.rawID, atOnce: w.atOnce, user: w.user, uid: w.uid,
+		job: w.job, record: w.record, rawID: w.rawID, atOnce: w.atOnce, user: w.user, uid: w.uid,
 		now: w.now, limit: w.limit, spec: w.spec, jobSpec: w.jobSpec,
 	}
 	r.nodes = r.nodesWanted()

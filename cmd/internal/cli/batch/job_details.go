@@ -24,8 +24,16 @@ const (
 
 // needsDetails reports whether the summary of a job may mislead about its state, nodes or time.
 func (r *jobRow) needsDetails() bool {
-	isRequeued := r.restarts > 0 || (r.limit > 0 && r.elapsed > r.limit)
-	return isRequeued || hasUnclearFailure(r.job) || r.hasCutHosts()
+	hasRun := r.job.StartedUnixMs != 0
+	mayRunRanks := hasRun && r.state == statePending
+	lacksLatestRun := hasRun && r.hasOneWorld() && r.job.LatestRun == nil // as under older rules
+	return mayRunRanks || lacksLatestRun || hasUnclearFailure(r.job) || r.hasCutHosts()
+}
+
+// hasOneWorld reports whether a job is a world, or has a single replica.
+func (r *jobRow) hasOneWorld() bool {
+	p := r.job.Parts
+	return p == nil || p.Waiting+p.Running+p.Completed+p.Failed+p.Stopped == 1
 }
 
 // readDetails adds the spec and the worlds to rows of whole jobs that are no arrays. A job that has
@@ -86,17 +94,30 @@ func (r *jobRow) setDetails(view *musterv1.JobView, worlds map[uint64]*musterv1.
 	if view != nil {
 		r.jobSpec, r.spec = view.Spec, view.Spec.Roles[0].World
 	}
-	if len(r.worlds) == 1 {
+	isWorld := len(r.worlds) == 1 && r.hasOneWorld()
+	if isWorld {
 		r.setWorld(r.worlds[0])
-	} else {
-		r.setHosts(hostsOf(r.worlds))
 	}
 	// A job of roles may outlive its worlds, or start new ones. So it decides its own end.
-	hasOwnStatus := len(r.worlds) != 1 || r.state.hasEnded()
-	if view != nil && hasOwnStatus {
-		r.end = timeOfMs(r.job.EndedUnixMs)
-		r.setOutcome(outcomeOfJob(r.job, view.FirstCause))
+	if view != nil && (!isWorld || r.state.hasEnded()) {
+		r.setRoles(view)
 	}
+}
+
+// setRoles completes the row of a job of roles, whose worlds are set.
+func (r *jobRow) setRoles(view *musterv1.JobView) {
+	hosts := hostsOf(r.worlds)
+	r.firstRoleHost = cmp.Or(hosts...)
+	if r.hasCutHosts() || r.state == statePending {
+		r.setHosts(hosts)
+	}
+	if r.state == statePending { // that has cleared the times, but ranks may run
+		r.start, r.elapsed = timeOfMs(r.job.StartedUnixMs), time.Duration(r.job.RanNs)
+	}
+	r.end = timeOfMs(r.job.EndedUnixMs)
+	o := outcomeOfJob(r.job, view.FirstCause)
+	o.status = statusWithRanks(o.status, r.worlds...)
+	r.setOutcome(o)
 }
 
 // readDependencies sets the dependency text of each row that waits for other jobs. A spec has only

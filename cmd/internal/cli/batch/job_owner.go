@@ -10,7 +10,6 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/render"
-	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -73,7 +72,7 @@ func isShared(owner string) bool { return owner == "root" || owner == "" }
 
 // submitter returns the Unix name of the submitter; empty if the job has none. Older releases have
 // left it only in a label, and only for sbatch.
-func (r *jobRow) submitter() string { return cmp.Or(r.job.Submitter, r.label(slurm.LabelUser)) }
+func (r *jobRow) submitter() string { return cmp.Or(r.job.Submitter, r.record.GetUser()) }
 
 // ownerOf returns the owner of a job. `scancel --me` must not stop the jobs of colleagues who share
 // an owner, so their Unix names tell them apart. A job without one belongs to root, or to nobody.

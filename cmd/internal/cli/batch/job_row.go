@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -15,13 +16,18 @@ import (
 // A jobRow is a job, an element of an array, or several elements that are alike and have no world.
 // It describes them in Slurm's terms, and calls no cluster. A row begins with the job's summary
 // (rowOfSummary), and gets details only if a query needs them (setWorld, setDetails).
+// Details must not change a field that is shown without them, or -j would change a job's row.
 type jobRow struct {
-	job     *musterv1.JobSummary // of the whole job
-	rawID   uint64               // the generation of the job, or of an element's own world
-	indexes []uint32             // of the elements, ascending; nil outside of arrays
-	atOnce  uint32               // the limit of the array; 0 = none
+	job     *musterv1.JobSummary  // of the whole job
+	record  *musterv1.BatchRecord // likewise
+	rawID   uint64                // the generation of the job, or of an element's own world
+	indexes []uint32              // of the elements, ascending; nil outside of arrays
+	atOnce  uint32                // the limit of the array; 0 = none
 	user    string
 	uid     string
+
+	// hasArrayID means that sacct shows the number of the array as the raw id of this element.
+	hasArrayID bool
 
 	state        jobState
 	reason       string
@@ -36,7 +42,7 @@ type jobRow struct {
 
 	nodeList string
 	nodes    int
-	hosts    []string // with details, in the order of the ranks
+	hosts    []string // in the order of the ranks; sorted if the job has several worlds
 
 	foundPartition string // of a job that names none; see readPartitions
 
@@ -46,6 +52,8 @@ type jobRow struct {
 	jobSpec    *musterv1.JobSpec // nil if the job is a single world
 	dependency string            // such as "afterok:7(unfulfilled)"
 	outputDir  string            // of a job whose output stays in the copy of its upload
+
+	firstRoleHost string // of the first rank, if the job has several worlds
 
 	decoded *slurm.Batch // caches the result of batch
 }
@@ -60,7 +68,6 @@ func labelValue(labels []*musterv1.Label, key string) string {
 }
 
 func (r *jobRow) label(key string) string { return labelValue(r.job.Labels, key) }
-func (r *jobRow) name() string            { return cmp.Or(r.label(slurm.LabelName), r.job.Job) }
 func (r *jobRow) submitted() time.Time    { return timeOfMs(r.job.SubmittedUnixMs) }
 func (r *jobRow) hasStarted() bool        { return !r.start.IsZero() }
 
@@ -92,17 +99,20 @@ func (r *jobRow) taskID() string {
 
 // cpus returns the processors of all nodes together. A rank that asks for none counts as one.
 func (r *jobRow) cpus() int {
-	if n, err := strconv.Atoi(r.label(slurm.LabelCPUs)); err == nil {
-		return n / max(r.share, 1)
+	if r.record.Cpus != 0 {
+		return int(r.record.Cpus) / max(r.share, 1)
 	}
-	perRank := (int(r.spec.GetResources().GetMilliCpus()) + milliPerCPU - 1) / milliPerCPU
+	milliCPUs := cmp.Or(r.spec.GetResources().GetMilliCpus(), r.record.RankMilliCpus)
+	perRank := (int(milliCPUs) + milliPerCPU - 1) / milliPerCPU
 	return r.ranks() * max(perRank, 1)
 }
 
 func (r *jobRow) ranks() int { return max(int(r.job.Ranks)/max(r.share, 1), 1) }
 
 // memory returns the bytes that all ranks together ask for.
-func (r *jobRow) memory() uint64 { return r.spec.GetResources().GetMemoryBytes() * uint64(r.ranks()) }
+func (r *jobRow) memory() uint64 {
+	return cmp.Or(r.spec.GetResources().GetMemoryBytes(), r.record.RankMemoryBytes) * uint64(r.ranks())
+}
 
 // gpus returns the GPUs of all nodes together. The summary of an array counts all running tasks.
 func (r *jobRow) gpus() int {
@@ -164,18 +174,21 @@ func unixSeconds(t time.Time) int64 { return max(t.Unix(), 0) }
 // rowOfSummary describes a whole job without details.
 func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 	r := &jobRow{
-		job: job, rawID: job.Generation, restarts: job.Restarts, peakMemory: job.PeakMemoryBytes,
+		job: job, record: recordOf(job), rawID: job.Generation, restarts: job.Restarts, peakMemory: job.PeakMemoryBytes,
 		now: now, start: timeOfMs(job.StartedUnixMs), end: timeOfMs(job.EndedUnixMs),
 		elapsed: time.Duration(job.RanNs), limit: time.Duration(job.TimeLimitNs),
-		nodeList: job.Hosts,
+		nodeList: cmp.Or(job.LatestRun.GetHosts(), job.Hosts),
 	}
-	r.nodes = r.nodesWanted()
+	r.nodes = cmp.Or(int(job.LatestRun.GetHostCount()), r.nodesWanted())
+	if job.LatestRun != nil {
+		r.setTimes(job.LatestRun)
+	}
 	switch {
-	case job.Hosts == "" || r.hasCutHosts():
-	case !strings.ContainsAny(job.Hosts, ",["):
-		r.hosts, r.nodes = []string{job.Hosts}, 1
+	case r.nodeList == "" || r.hasCutHosts():
+	case !strings.ContainsAny(r.nodeList, ",["):
+		r.hosts, r.nodes = []string{r.nodeList}, 1
 	default:
-		hosts, _ := slurm.ExpandHosts(job.Hosts) // a name that Slurm cannot write leaves the list as it is
+		hosts, _ := slurm.ExpandHosts(r.nodeList) // a name that Slurm cannot write leaves the list as it is
 		r.setHosts(hosts)
 	}
 	r.setOutcome(outcomeOfJob(job, nil))
@@ -184,7 +197,7 @@ func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 
 // nodesWanted returns the least number of nodes: one for each rank of a job from sbatch, else 1.
 func (r *jobRow) nodesWanted() int {
-	if r.label(slurm.LabelName) == "" { // sbatch sets this label
+	if r.record.Name == nil {
 		return 1
 	}
 	return r.ranks()
@@ -201,25 +214,43 @@ func (r *jobRow) setHosts(hosts []string) {
 	}
 }
 
-// setWorld fills a row from its only world, whose view must include the procs. As under Slurm, the
-// times count from the last requeue.
+// setTimes lets the times of a row count from the last requeue, as under Slurm.
+func (r *jobRow) setTimes(run *musterv1.LatestRun) {
+	r.restarts = max(run.Attempt, 1) - 1 // the first attempt is no restart
+	r.elapsed = time.Duration(run.RanNs)
+	r.limit = time.Duration(run.TimeLimitNs)
+	r.start = timeOfMs(run.StartedUnixMs)
+	switch {
+	case r.indexes != nil: // the summary has only the start of the array
+	case r.restarts == 0 || !r.hasStarted():
+		r.start = cmp.Or(timeOfMs(r.job.StartedUnixMs), r.start)
+	}
+}
+
+// runOf returns the times of the row's only world. It prefers those of the summary, unless the
+// world has moved on since that was read.
+func (r *jobRow) runOf(w *musterv1.WorldView) *musterv1.LatestRun {
+	isUnchanged := r.job.EndedUnixMs != 0 || r.job.LatestRun.GetStatus() == w.Condition.GetStatus()
+	if r.job.LatestRun != nil && isUnchanged {
+		return r.job.LatestRun
+	}
+	run := &musterv1.LatestRun{Attempt: w.Attempt, StartedUnixMs: w.RunStartedUnixMs, RanNs: w.TimeUsedNs, TimeLimitNs: w.Spec.GetTimeLimitNs()}
+	if run.StartedUnixMs == 0 && r.nodeList != "" { // older servers omit the start
+		run.StartedUnixMs = cmp.Or(r.end, r.now).Add(-time.Duration(run.RanNs)).UnixMilli()
+	}
+	return run
+}
+
+// setWorld fills a row from its only world, whose view must include the procs.
 func (r *jobRow) setWorld(w *musterv1.WorldView) {
 	r.spec = w.Spec
 	r.worlds = []*musterv1.WorldView{w}
-	r.restarts = max(w.Attempt, 1) - 1 // the first attempt is no restart
-	r.elapsed = time.Duration(w.TimeUsedNs)
-	r.limit = time.Duration(w.Spec.GetTimeLimitNs())
 	r.setHosts(hostsOf(r.worlds))
+	if render.HasEnded(w) {
+		r.end = cmp.Or(r.end, timeOfMs(w.Condition.SinceUnixMs))
+	}
+	r.setTimes(r.runOf(w))
 	r.setOutcome(outcomeOfWorld(w))
-	until := r.now
-	if r.state.hasEnded() {
-		until = timeOfMs(w.Condition.SinceUnixMs)
-		r.end = cmp.Or(r.end, until)
-	}
-	lacksStart := !r.hasStarted() || r.restarts > 0
-	if lacksStart && r.nodeList != "" {
-		r.start = until.Add(-r.elapsed)
-	}
 	for _, p := range w.Procs {
 		r.peakMemory = max(r.peakMemory, p.Usage.GetPeakMemoryBytes(), p.Assignment.GetExit().GetUsage().GetPeakMemoryBytes())
 	}

@@ -15,7 +15,7 @@ import (
 // This file translates the status of a job to Slurm's state, reason and exit code.
 //
 //	Muster                                  Slurm
-//	Pending, Restarting                     PENDING
+//	Pending, Restarting                     PENDING, unless ranks run: see statusWithRanks
 //	Starting, Live, Unhealthy               RUNNING
 //	Stopping                                COMPLETING
 //	Completed                               COMPLETED
@@ -73,12 +73,37 @@ func (s jobState) hasEnded() bool { return !slices.Contains(livingStates, s) }
 func statusOfJob(job *musterv1.JobSummary) musterv1.Status {
 	isActive := job.Status == musterv1.Status_STATUS_PENDING || job.Status == musterv1.Status_STATUS_LIVE
 	switch {
+	case job.LatestRun.GetStatus() != musterv1.Status_STATUS_UNSPECIFIED:
+		return job.LatestRun.Status
 	case isActive && job.Parts.GetRunning() > 0:
 		return musterv1.Status_STATUS_LIVE
 	case isActive && job.Parts.GetWaiting() > 0:
 		return musterv1.Status_STATUS_PENDING
 	}
 	return job.Status
+}
+
+// statusWithRanks corrects the status of a job that waits although ranks of its worlds run, or
+// `scancel -t pending` would end them. The job is Live if they go on, and otherwise Stopping.
+func statusWithRanks(status musterv1.Status, worlds ...*musterv1.WorldView) musterv1.Status {
+	if status != musterv1.Status_STATUS_PENDING && status != musterv1.Status_STATUS_RESTARTING {
+		return status
+	}
+	for _, w := range worlds {
+		if !slices.ContainsFunc(w.Procs, isRunning) {
+			continue
+		}
+		if w.Stop == 0 || w.Spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
+			return musterv1.Status_STATUS_LIVE
+		}
+		status = musterv1.Status_STATUS_STOPPING
+	}
+	return status
+}
+
+func isRunning(p *musterv1.ProcView) bool {
+	hasYetToJoin := p.Health == musterv1.Health_HEALTH_UNSPECIFIED && p.Assignment.GetState() == musterv1.Assignment_STATE_STARTED
+	return p.Health == musterv1.Health_HEALTH_ALIVE || hasYetToJoin
 }
 
 // An outcome is the status of a job, a task or a world. Only a failure needs its kind and code.
@@ -103,7 +128,7 @@ func outcomeOfJob(job *musterv1.JobSummary, cause *musterv1.Cause) outcome {
 }
 
 func outcomeOfWorld(w *musterv1.WorldView) outcome {
-	status := w.Condition.GetStatus()
+	status := statusWithRanks(w.Condition.GetStatus(), w)
 	failure := cmp.Or(w.Failure, failureOfCause(w.FirstCause))
 	return outcome{status, failure, fsm.ExitCodeOf(status, w.FirstCause), w.Trouble.GetKind()}
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/slurm"
 	"muster/transport/client"
+	"muster/transport/input"
 )
 
 func newSacct(c *base.Globals) *cobra.Command {
@@ -42,6 +44,8 @@ func sacctOptions() slurm.Options {
 		slurm.Refused("g|gid|group= W|wckeys= i|nnodes= I|ncpus= k|timelimit-min= K|timelimit-max=", "select by -u, -r, -A or --name"),
 		slurm.Refused("T|truncate", "'muster usage --since' counts only the time within a period"),
 		slurm.Refused("B|batch-script env-vars", "'scontrol show job' names the script"),
+		slurm.Works("expand-patterns").Unabbreviated(),
+		slurm.Refused("array", "'squeue -r' lists each waiting element").Unabbreviated(),
 		slurm.Refused("yaml[=]", "use --json"),
 	)
 }
@@ -57,12 +61,7 @@ func runSacct(k *call) error {
 	if len(k.args) > 0 {
 		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
 	}
-	idLists := valuesOf(k.given, "jobs")
-	namesBatchStep := false // an id such as 7.batch asks for the step without its job
-	for i, list := range idLists {
-		idLists[i] = strings.ReplaceAll(list, batchStep, "")
-		namesBatchStep = namesBatchStep || idLists[i] != list
-	}
+	idLists, namesBatchStep := withoutSteps(valuesOf(k.given, "jobs"))
 	q, err := k.newJobQuery(idLists)
 	if err != nil {
 		return err
@@ -88,13 +87,45 @@ func runSacct(k *call) error {
 		q.provide(isDetail | isPartition)
 	}
 	report.showsJobs = !namesBatchStep || !report.showsSteps
+	if k.given.Has("jobs") && q.ids == nil { // all ids were steps of srun
+		return report.print(k.cmd.OutOrStdout(), nil)
+	}
 	return k.connectForJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) error {
 		rows, err := q.read(ctx, cluster)
 		if err != nil {
 			return err
 		}
+		keepAskedIDs(rows, q.ids)
 		return report.print(k.cmd.OutOrStdout(), slices.DeleteFunc(rows, period.excludes))
 	})
+}
+
+// withoutSteps returns the jobs in lists of ids. An id such as 7.batch asks for that step without
+// its job. Other steps, such as 7.0, are not recorded, so they select nothing.
+func withoutSteps(lists []string) (jobs []string, namesBatchStep bool) {
+	otherStep := regexp.MustCompile(`^\d+(_\d+)?\.(\d+|extern|interactive)$`)
+	for _, list := range lists {
+		entries := input.Entries(list)
+		if len(entries) == 0 {
+			jobs = append(jobs, list) // parseJobIDs refuses it
+		}
+		for _, entry := range slices.DeleteFunc(entries, otherStep.MatchString) {
+			job, isBatchStep := strings.CutSuffix(entry, batchStep)
+			jobs = append(jobs, job)
+			namesBatchStep = namesBatchStep || isBatchStep
+		}
+	}
+	return jobs, namesBatchStep
+}
+
+// keepAskedIDs leaves an element its own raw id if the caller has asked for that, as with
+// `sacct -j $SLURM_JOB_ID`.
+func keepAskedIDs(rows []*jobRow, ids []jobID) {
+	for _, r := range rows {
+		if r.hasArrayID && slices.ContainsFunc(ids, func(id jobID) bool { return id.number == r.rawID }) {
+			r.hasArrayID = false
+		}
+	}
 }
 
 // An accountReport is the form in which sacct prints rows.

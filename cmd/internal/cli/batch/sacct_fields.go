@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"muster/cmd/internal/slurm"
 )
 
 // batchStep ends the id of the step that runs the script.
@@ -25,9 +23,13 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		requestedUnit = cmp.Or(unit, "M")
 	}
 	cpus := func(r *jobRow) string { return strconv.Itoa(r.cpus()) }
-	nodes := func(r *jobRow) string { return strconv.Itoa(r.nodes) }
+	nodes := only((*jobRow).knowsNodeCount, func(r *jobRow) string { return strconv.Itoa(r.nodes) })
+	allocated := only((*jobRow).knowsNodeCount, func(r *jobRow) string { return strconv.Itoa(r.allocatedNodes()) })
+	requested := func(value func(*jobRow) string) func(*jobRow) string {
+		return ofJob(only((*jobRow).knowsRequest, value))
+	}
 	cpuTime := func(r *jobRow) time.Duration { return r.elapsed.Truncate(time.Second) * time.Duration(r.cpus()) }
-	tres := func(r *jobRow) string { return r.accountedTRES(requestedUnit) }
+	tres := only((*jobRow).knowsNodeCount, func(r *jobRow) string { return r.accountedTRES(requestedUnit) })
 	submitted := func(r *jobRow) string { return formatStamp(r.submitted(), "Unknown") }
 	peak := func(r *jobRow) string { return formatSize(r.peakMemory-r.peakMemory%1024, measuredUnit) } // whole KiB
 	unmeasured := fixed[*jobRow]("")
@@ -35,13 +37,13 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 	columns := []column[*jobRow]{
 		accounted("Account", 10, isFreeText, (*jobRow).account),
 		accounted("AllocCPUS", 10, isDetail, cpus),
-		accounted("AllocNodes", 10, plain, func(r *jobRow) string { return strconv.Itoa(len(r.hosts)) }),
+		accounted("AllocNodes", 10, plain, allocated),
 		accounted("AllocTRES", 10, isDetail, only((*jobRow).hasStarted, tres)),
 		accounted("AveCPU", 10, plain, unmeasured),
 		accounted("AveRSS", 10, plain, unmeasured),
 		accounted("AveVMSize", 10, plain, unmeasured),
 		accounted("Cluster", 10, plain, fixed[*jobRow](clusterName)),
-		accounted("Comment", 14, isFreeText, ofJob(func(r *jobRow) string { return r.label(slurm.LabelComment) })),
+		accounted("Comment", 14, isFreeText, ofJob((*jobRow).comment)),
 		accounted("CPUTime", 10, isDetail, func(r *jobRow) string { return formatClock(cpuTime(r)) }),
 		accounted("CPUTimeRAW", 10, isDetail, func(r *jobRow) string { return formatSeconds(cpuTime(r)) }),
 		accounted("DerivedExitCode", 15, plain, ofJob(fixed[*jobRow]("0:0"))),
@@ -53,20 +55,20 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("ExitCode", 8, plain, func(r *jobRow) string { return fmt.Sprintf("%d:%d", r.code%signalCodeBase, r.signal) }),
 		accounted("Group", 9, isFreeText, ofJob((*jobRow).group)),
 		accounted("JobID", -12, plain, func(r *jobRow) string { return r.id() + r.stepSuffix() }),
-		accounted("JobIDRaw", -12, plain, func(r *jobRow) string { return fmt.Sprint(r.rawID) + r.stepSuffix() }),
+		accounted("JobIDRaw", -12, plain, func(r *jobRow) string { return fmt.Sprint(r.accountedID()) + r.stepSuffix() }),
 		accounted("JobName", 10, isFreeText, func(r *jobRow) string { return cmp.Or(strings.TrimPrefix(r.stepSuffix(), "."), r.name()) }),
 		accounted("MaxRSS", 10, isDetail, only((*jobRow).hasPeak, peak)),
 		accounted("MaxVMSize", 10, plain, unmeasured),
 		accounted("NCPUS", 10, isDetail, cpus),
 		accounted("NNodes", 8, plain, nodes),
-		accounted("NodeList", 15, plain, func(r *jobRow) string { return cmp.Or(r.nodeList, noNodes) }),
+		accounted("NodeList", 15, plain, (*jobRow).accountedNodes),
 		accounted("NTasks", 8, plain, only(func(r *jobRow) bool { return r.isStep }, fixed[*jobRow]("1"))),
-		accounted("Partition", 10, isFreeText|isPartition, ofJob((*jobRow).partition)),
-		accounted("Priority", 10, isDetail, ofJob(func(r *jobRow) string { return strconv.Itoa(r.priority()) })),
+		accounted("Partition", 10, isFreeText|isPartition, ofJob((*jobRow).accountedPartition)),
+		accounted("Priority", 10, isDetail, requested(func(r *jobRow) string { return strconv.Itoa(r.priority()) })),
 		accounted("QOS", 10, isFreeText|isDetail, ofJob((*jobRow).qos)),
 		accounted("Reason", 22, plain, ofJob(func(r *jobRow) string { return r.reason })),
 		accounted("ReqCPUS", 8, isDetail, cpus),
-		accounted("ReqMem", 10, isDetail, ofJob(func(r *jobRow) string { return formatSize(r.memory(), requestedUnit) })),
+		accounted("ReqMem", 10, isDetail, requested(func(r *jobRow) string { return formatSize(r.memory(), requestedUnit) })),
 		accounted("ReqNodes", 8, plain, nodes),
 		accounted("ReqTRES", 10, isDetail, ofJob(tres)),
 		accounted("Start", 19, plain, (*jobRow).accountedStart),
@@ -74,7 +76,7 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("Submit", 19, plain, submitted),
 		accounted("Timelimit", 10, plain, limitAs(formatClock)),
 		accounted("TimelimitRaw", 10, plain, limitAs(func(d time.Duration) string { return strconv.Itoa(int(d.Minutes())) })),
-		accounted("TotalCPU", 10, isDetail, func(r *jobRow) string { return formatCPUTime(r.usedCPU()) }),
+		accounted("TotalCPU", 10, isDetail, only((*jobRow).isRetained, func(r *jobRow) string { return formatCPUTime(r.usedCPU()) })),
 		accounted("UID", 6, plain, ofJob(func(r *jobRow) string { return r.uid })),
 		accounted("User", 9, isFreeText, ofJob(func(r *jobRow) string { return r.user })),
 		accounted("WorkDir", 20, isFreeText|isDetail, ofJob((*jobRow).workDir)),
@@ -164,6 +166,7 @@ func (r *jobRow) batchStep() *jobRow {
 	if r.hosts != nil {
 		step.setHosts(r.hosts[:1])
 	}
+	step.nodes = 1
 	step.share = r.nodes // the script has one node's part of the resources
 	switch {
 	case r.state == stateCancelled || r.state == stateTimeout:
@@ -181,6 +184,33 @@ func (r *jobRow) stepSuffix() string {
 		return batchStep
 	}
 	return ""
+}
+
+// accountedID returns JobIDRaw. Under Slurm the last element of an array has the number that sbatch
+// has printed, and Snakemake waits for its row.
+func (r *jobRow) accountedID() uint64 {
+	if r.hasArrayID {
+		return r.job.Generation
+	}
+	return r.rawID
+}
+
+func (r *jobRow) accountedNodes() string {
+	if !r.knowsHosts() {
+		return ""
+	}
+	return cmp.Or(r.nodeList, noNodes)
+}
+
+func (r *jobRow) accountedPartition() string {
+	return only((*jobRow).knowsPartition, (*jobRow).partition)(r)
+}
+
+func (r *jobRow) allocatedNodes() int {
+	if r.nodeList == "" {
+		return 0
+	}
+	return r.nodes
 }
 
 func (r *jobRow) accountedStart() string {

@@ -1,11 +1,8 @@
 package batch
 
 import (
-	"cmp"
 	"fmt"
 	"time"
-
-	"muster/cmd/internal/slurm"
 )
 
 // describe returns a job in the JSON of sacct.
@@ -19,7 +16,7 @@ func (p *accountReport) describe(r *jobRow) object {
 		steps = append(steps, r.batchStep().stepJSON())
 	}
 	return object{
-		"job_id":      r.rawID,
+		"job_id":      r.accountedID(),
 		"array":       object{"job_id": array, "task_id": index, "task": indexes},
 		"name":        r.name(),
 		"user":        r.user,
@@ -27,9 +24,9 @@ func (p *accountReport) describe(r *jobRow) object {
 		"account":     r.account(),
 		"association": object{"account": r.account(), "cluster": clusterName, "partition": "", "user": r.user},
 		"qos":         r.qos(),
-		"partition":   r.partition(),
+		"partition":   r.accountedPartition(),
 		"cluster":     clusterName,
-		"comment":     object{"job": r.label(slurm.LabelComment), "administrator": "", "system": ""},
+		"comment":     object{"job": r.comment(), "administrator": "", "system": ""},
 
 		"state":       object{"current": []string{r.state.name}, "reason": r.reason},
 		"exit_code":   r.jsonExit(),
@@ -48,8 +45,8 @@ func (p *accountReport) describe(r *jobRow) object {
 			"total":      r.usedCPUJSON(),
 		},
 
-		"nodes":            cmp.Or(r.nodeList, noNodes),
-		"allocation_nodes": len(r.hosts),
+		"nodes":            r.accountedNodes(),
+		"allocation_nodes": r.allocatedNodes(),
 		"constraints":      r.constraints(),
 		"required":         object{"CPUs": r.cpus(), "memory_per_node": numberOf(r.megabytesPerNode()), "memory_per_cpu": jsonNumber{}},
 		"tres":             object{"requested": r.tresJSON(), "allocated": allocated},
@@ -68,7 +65,7 @@ func (r *jobRow) stepJSON() object {
 		peaks = append(peaks, tresMemory.counted(r.peakMemory))
 	}
 	return object{
-		"step":      object{"id": fmt.Sprint(r.rawID) + batchStep, "name": "batch"},
+		"step":      object{"id": fmt.Sprint(r.accountedID()) + batchStep, "name": "batch"},
 		"state":     []string{r.state.name},
 		"exit_code": r.jsonExit(),
 		"nodes":     object{"count": r.nodes, "range": r.nodeList, "list": append([]string{}, r.hosts...)},

@@ -99,9 +99,10 @@ var errMoment = fmt.Errorf("%w; give YYYY-MM-DD[THH:MM[:SS]], MM/DD[/YY], HH:MM,
 // parseMoment reads a time in one of Slurm's forms.
 func parseMoment(text string, now time.Time) (time.Time, error) {
 	today := midnightOf(now)
+	noon := time.Date(now.Year(), now.Month(), now.Day(), 12, 0, 0, 0, now.Location()) // a day may have 23 or 25 hours
 	text = strings.ToUpper(text)
 	words := map[string]time.Time{
-		"NOW": now, "TODAY": today, "MIDNIGHT": today, "NOON": today.Add(12 * time.Hour), "TOMORROW": today.AddDate(0, 0, 1),
+		"NOW": now, "TODAY": today, "MIDNIGHT": today, "NOON": noon, "TOMORROW": today.AddDate(0, 0, 1),
 	}
 	if t, ok := words[text]; ok {
 		return t, nil

@@ -169,14 +169,14 @@ func (q *associationQuery) lines(team string, jobs []*jobRow) (lines []*jobRow) 
 	user := unixName()
 	selects := func(entity, name string) bool { return accepts(q.filters[entity], strings.ToLower(name)) }
 	add := func(account, qos string) {
-		labels := []*musterv1.Label{{Key: slurm.LabelAccount, Value: account}, {Key: labelQOS, Value: qos}}
-		lines = append(lines, &jobRow{user: user, job: &musterv1.JobSummary{Team: team, Labels: labels}})
+		record := &musterv1.BatchRecord{Account: &account, Qos: &qos}
+		lines = append(lines, &jobRow{user: user, job: &musterv1.JobSummary{Team: team}, record: record})
 	}
 	allQOS := namesInUse(slurm.DefaultQOS, jobs, (*jobRow).qos)
 	if q.entity == "qos" {
 		for _, qos := range allQOS {
 			if selects("qos", qos) {
-				add("", qos)
+				add(cmp.Or(team, user), qos)
 			}
 		}
 		return lines
@@ -199,6 +199,7 @@ func namesInUse(usual string, jobs []*jobRow, nameOf func(*jobRow) string) []str
 		names[nameOf(r)] = true
 		names[strings.ToLower(nameOf(r))] = true
 	}
+	delete(names, "") // a name that the history has not kept
 	delete(names, usual)
 	return append([]string{usual}, slices.Sorted(maps.Keys(names))...)
 }

@@ -179,7 +179,7 @@ func (s *submission) labels(r *request, cpus int) map[string]string {
 	return map[string]string{
 		slurm.LabelName: title, slurm.LabelCPUs: strconv.Itoa(cpus), slurm.LabelPartition: b.Partition,
 		slurm.LabelUser: unixName(), slurm.LabelAccount: s.given.Value("account"), slurm.LabelComment: s.given.Value("comment"),
-		labelQOS: publicQOS(s.given.Value("qos"), r.Flags.IsPrivate()),
+		slurm.LabelQOS: publicQOS(s.given.Value("qos"), r.Flags.IsPrivate()),
 	}
 }
 

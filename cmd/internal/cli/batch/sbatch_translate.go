@@ -243,10 +243,8 @@ var (
 		"MASTER_ADDR", "MASTER_PORT", "RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "NODE_RANK", "SLURM_*", "SHELL", "TERM",
 	}
 	// ofEnclosingJob lists variables that are dropped inside a job, since they describe that job.
-	ofEnclosingJob = environ.List{
-		"SLURM_STEP*", "SLURM_TASK_PID", "SLURM_RESTART_COUNT", "SLURM_TMPDIR", "SLURM_EXPORT_ENV", "SLURM_JOB_GPUS", "SLURM_GPUS_ON_NODE",
-		"SLURM_JOB_START_TIME", "SLURM_JOB_END_TIME",
-	}
+	// The steps of the new job would take its size for their options.
+	ofEnclosingJob = append(environ.List{"SLURM_TMPDIR"}, ofAnotherJob...)
 )
 
 func (s *submission) readEnvironment() error {

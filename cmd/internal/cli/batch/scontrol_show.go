@@ -269,7 +269,7 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 		"start": formatStamp(r.expectedStart(), "Unknown"), "end": formatStamp(r.expectedEnd(), "Unknown"),
 		"wanted": cmp.Or(slurm.FoldHosts(r.spec.GetHosts()), null), "avoided": cmp.Or(slurm.FoldHosts(r.spec.GetAvoidHosts()), null),
 		"host": r.batchHost(), "submithost": cmp.Or(r.batch().SubmitHost, null),
-		"gpus": r.gresPerNode(), "remark": r.label(slurm.LabelComment),
+		"gpus": r.gresPerNode(), "remark": r.comment(),
 		"array": "", "shares": "",
 	}
 	if r.indexes != nil {

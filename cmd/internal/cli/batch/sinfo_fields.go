@@ -6,6 +6,7 @@ import (
 	"math"
 	"strings"
 
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -129,12 +130,17 @@ func (g hostGroup) closure() *musterv1.Scheduling {
 	return g[0].Scheduling
 }
 
-// gres formats the number of gpus as "gpu:N", or as "(null)" for a host that has no GPUs at all.
+// gres formats the number of gpus as "gpu:TYPE:N", or as "(null)" for a host that has no GPUs at
+// all. It omits a type that is unknown, or that would break this form.
 func (g hostGroup) gres(gpus []string) string {
 	if len(g[0].Spec.GetDevices()) == 0 {
 		return null
 	}
-	return fmt.Sprintf("gpu:%d", len(gpus))
+	model := strings.Join(strings.Fields(labelValue(g[0].Labels, slurm.GPULabel)), "_")
+	if model == "" || strings.ContainsAny(model, ":,|()") {
+		return fmt.Sprintf("gpu:%d", len(gpus))
+	}
+	return fmt.Sprintf("gpu:%s:%d", render.OneLine(model), len(gpus))
 }
 
 // featuresOf writes the labels that --constraint selects by.

@@ -37,6 +37,8 @@ func squeueOptions() slurm.Options {
 		slurm.Works(`j|jobs= u|user|users= me n|name= t|states= p|partition|partitions= A|account|accounts= w|nodelist|nodes=
 			h|noheader l|long r|array S|sort= o|format= O|Format= start a|all hide local M|clusters=
 			q|qos= json[=] helpformat helpFormat`),
+		slurm.Works("only-job-state expand-patterns").Unabbreviated(),
+		slurm.Refused("notme", "name the other users with -u").Unabbreviated(),
 		slurm.Site("v|verbose federation sibling noconvert array-unique"),
 		slurm.Refused("R|reservation= L|licenses=", "select by -p, -A or -n"),
 		slurm.Refused("s|steps[=]", "'muster ps JOB' lists the ranks of a job"),

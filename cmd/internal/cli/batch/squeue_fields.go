@@ -42,7 +42,7 @@ func queueFields() fieldTable[*jobRow] {
 		textual("P", "partition", "PARTITION", isFreeText|isPartition, (*jobRow).partition),
 		textual("a", "account", "ACCOUNT", isFreeText, (*jobRow).account),
 		textual("q", "qos", "QOS", freeDetail, (*jobRow).qos),
-		textual("k", "comment", "COMMENT", isFreeText, func(r *jobRow) string { return cmp.Or(r.label(slurm.LabelComment), null) }),
+		textual("k", "comment", "COMMENT", isFreeText, func(r *jobRow) string { return cmp.Or(r.comment(), null) }),
 		textual("", "cluster", "CLUSTER", plain, fixed[*jobRow](clusterName)),
 		textual("v", "reservation", "RESERVATION", plain, fixed[*jobRow](null)),
 		textual("W", "licenses", "LICENSES", plain, fixed[*jobRow](null)),
@@ -146,7 +146,6 @@ func timeSpan(letter, names, title string, traits fieldTraits, span func(*jobRow
 }
 
 func (r *jobRow) group() string { return cmp.Or(r.job.Team, r.user) }
-func (r *jobRow) priority() int { return int(r.spec.GetPriority()) }
 func (r *jobRow) tasks() int    { return cmp.Or(r.batch().Tasks, r.ranks()) }
 func (r *jobRow) workDir() string {
 	return cmp.Or(r.outputDir, r.spec.GetExec().GetWorkingDirectory(), r.batch().SubmitDir)
@@ -159,6 +158,14 @@ func (r *jobRow) constraints() string      { return withoutNull(featuresOf(r.spe
 
 // isUnattended is Slurm's BatchFlag: the job is not from salloc, srun or `muster shell`.
 func (r *jobRow) isUnattended() bool { return r.label(fsm.AttendedLabel) == "" }
+
+// priority prefers the spec, since an element may have another priority than its array.
+func (r *jobRow) priority() int {
+	if r.spec == nil {
+		return int(r.record.Priority)
+	}
+	return int(r.spec.Priority)
+}
 
 func (r *jobRow) sharing() string {
 	if r.spec.GetWholeHosts() {
@@ -183,7 +190,7 @@ func (r *jobRow) batchHost() string {
 	if r.hosts == nil {
 		return ""
 	}
-	return r.hosts[0]
+	return cmp.Or(r.firstRoleHost, r.hosts[0])
 }
 
 func (r *jobRow) nodesOrReason() string {
@@ -262,7 +269,7 @@ func (r *jobRow) errorFile() string {
 
 // file expands a pattern such as slurm-%j.out to the path that the job's script uses, if any.
 func (r *jobRow) file(pattern string) string {
-	if pattern == "" || pattern == "none" {
+	if pattern == "" || pattern == "none" || !r.isRetained() {
 		return ""
 	}
 	names := slurm.Names{JobID: fmt.Sprint(r.rawID), JobName: r.name(), User: r.user, Node: r.batchHost()}

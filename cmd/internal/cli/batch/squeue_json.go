@@ -33,7 +33,7 @@ func (r *jobRow) queueJSON() object {
 		"qos":               r.qos(),
 		"partition":         r.partition(),
 		"cluster":           clusterName,
-		"comment":           r.label(slurm.LabelComment),
+		"comment":           r.comment(),
 
 		"job_state":    []string{r.state.name},
 		"state_reason": r.reason,

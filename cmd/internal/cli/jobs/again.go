@@ -3,7 +3,6 @@ package jobs
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -11,7 +10,7 @@ import (
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/render"
-	"muster/cmd/internal/slurm"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -55,8 +54,8 @@ func runAgain(ctx context.Context, c *base.Globals, p render.Printer, cluster *c
 		switch {
 		case found.Job.GetKind() != musterv1.JobSummary_KIND_ARRAY:
 			t.Line("Job %s runs again.", result.Job)
-			isFromSbatch := func(l *musterv1.Label) bool { return l.Key == slurm.LabelName }
-			if slices.ContainsFunc(found.Job.GetLabels(), isFromSbatch) {
+			isFromSbatch := fsm.BatchRecordOf(found.Job.GetLabels(), nil).Name != nil
+			if isFromSbatch {
 				t.Line("For squeue and scancel, its number is now %d.", result.Generation)
 			}
 		case result.Tasks == 0:
