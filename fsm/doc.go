@@ -179,6 +179,8 @@
 //	rules_job_end.go            how jobs end, and the jobs that wait for an end
 //	rules_job_namesakes.go      jobs that wait for earlier jobs of the same title
 //	rules_history.go            totals, summaries, and what the history keeps
+//	rules_batch_record.go       the name, account and resources that sacct shows
+//	rules_latest_run.go         a job's times and hosts since its last requeue
 //
 // Access:
 //

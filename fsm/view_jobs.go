@@ -327,9 +327,9 @@ func (s *State) findByNumber(
 	return latest, nil
 }
 
-// hasTitle reports whether a job, which may be nil, has titleLabel.
+// hasTitle reports whether a job, which may be nil, has a name from sbatch.
 func hasTitle(v *musterv1.JobSummary) bool {
-	return slices.ContainsFunc(v.GetLabels(), func(l *musterv1.Label) bool { return l.Key == titleLabel })
+	return cmp.Or(v.GetBatch(), BatchRecordOf(v.GetLabels(), nil)).Name != nil
 }
 
 // findByGeneration returns the job, world or record with a generation; nil if the caller sees none.

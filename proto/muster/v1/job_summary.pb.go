@@ -1183,7 +1183,7 @@ func (x *BatchRecord) GetPriority() int32 {
 // LatestRun describes a world since its last requeue. The times of JobSummary cover all its runs.
 type LatestRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The status of the world, which may differ from that of its job.
+	// The status of the world, which may differ from that of its job; unspecified after its end.
 	Status Status `protobuf:"varint,1,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
 	// As WorldView.attempt.
 	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`

@@ -27,7 +27,7 @@ import (
 const maxNamedHosts = 1000
 
 func (r *jobRow) namedPartition() string {
-	return cmp.Or(r.label(slurm.LabelPartition), slurm.DefaultPartition)
+	return *cmp.Or(r.record.Partition, new(slurm.DefaultPartition))
 }
 
 func (r *jobRow) runsAnywhere() bool { return r.namedPartition() == slurm.DefaultPartition }
