@@ -596,19 +596,19 @@ func (s *State) runTime(rec *musterv1.WorldRecord) int64 {
 
 // closeTotals returns the final totals of a world that ends now. If the world is part of a job,
 // closeTotals also adds them to the stored totals of that job.
-func (s *State) closeTotals(w *world) *musterv1.Totals {
+func (s *State) closeTotals(w *world, run *musterv1.LatestRun) *musterv1.Totals {
 	if !s.follows(jobsLeaveHistory) {
 		return nil
 	}
 	t := s.totalsWithHosts(w)
-	t.LatestRun = s.finalRun(w)
+	t.LatestRun = run
 	// The host of the first cause belongs in the list, although the world may have lost it.
 	if machine := w.rec.FirstCause.GetMachine(); machine != "" {
 		addHostName(t, machine)
 	}
 	if r, _ := s.roleOf(w.rec); r != nil {
 		sum := r.job.totals()
-		sum.LatestRun = t.LatestRun
+		sum.LatestRun = run
 		r.job.addTotals(sum, t, s.runTime(w.rec))
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.Totals = sum })
 	}

@@ -30,7 +30,7 @@ func (crashingHost) Spawn(r *client.Rank) {
 // newLargePool has three hosts with room for many jobs. The caller is cat of the team audio.
 func newLargePool(t *testing.T) partitionedPool {
 	p := partitionedPool{newTeamsPool(t, "operator")}
-	p.must(t, "cluster set lease=60s")
+	p.must(t, "cluster set lease=60s delivery-timeout=60s")
 	p.must(t, "team set audio --default-time 12h")
 	ctx, cancel := context.WithTimeout(t.Context(), need.Patience)
 	defer cancel()
@@ -109,7 +109,7 @@ func TestRows_AreTheSameByIDAndInTheHistory(t *testing.T) {
 		// These fields need no details. A field that does would hide the differences.
 		queue    = "squeue -h -t all -o %i|%j|%u|%a|%k|%P|%T|%r|%M|%l|%S|%D|%N"
 		accounts = "sacct -anP -S now-1day -o JobID,JobIDRaw,JobName,Account,State,Start,End,Elapsed,Timelimit,NNodes,AllocNodes,NodeList"
-		kept     = "JobName User Account QOS Partition Comment ReqMem ReqCPUS Priority Timelimit"
+		kept     = "JobName User Account QOS Comment ReqMem ReqCPUS Priority Timelimit"
 	)
 	p := newLargePool(t)
 	p.submitDrawnJobs(t)
@@ -143,6 +143,9 @@ func TestRows_AreTheSameByIDAndInTheHistory(t *testing.T) {
 			was, isWhole := earlier[id]
 			if !isWhole { // An array has become one row, with the request of its tasks.
 				was = earlier[id+"_1"]
+			}
+			if isWhole && !strings.HasPrefix(id, ids[len(ids)-1]) { // The last job has several roles.
+				assert.Equal(t, was["NodeList"]+was["Partition"], row["NodeList"]+row["Partition"], id)
 			}
 			for title, value := range was {
 				mustStay := slices.Contains(strings.Fields(kept), title) && len(value) <= 128
