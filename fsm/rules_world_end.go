@@ -31,6 +31,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.cordonFailingHost(w)
 	s.noteTaskHosts(w, status)
 	s.keepOutcomes(w)
+	run := s.finalRun(w)
 
 	// Notify the members and the hosts, and give up the room that is kept for the world.
 	for _, slot := range w.members.from(0) {
@@ -45,7 +46,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	// Build the final record, without the fields that only a living world needs.
 	s.chargeUsage(w)
 	s.chargeAccount(w)
-	totals := s.closeTotals(w)
+	totals := s.closeTotals(w, run)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
 	rec.Totals = totals
