@@ -83,7 +83,6 @@ const (
 	longAgesAreInDays = version6
 	// Before, only sentences told some facts, so the reason of a stop could decide a dependency.
 	factsHaveCodes = version6
-	// GATES
 )
 
 // The gates of version 5, which is released and closed.

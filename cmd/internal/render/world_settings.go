@@ -1,6 +1,7 @@
 package render
 
 import (
+	"encoding/hex"
 	"fmt"
 	"net/url"
 	"strconv"
@@ -38,6 +39,11 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))
 	add(spec.RequeueAtLimit != 0, "Requeue at limit", "up to "+Plural(spec.RequeueAtLimit, "time"))
 	add(spec.Requeue, "Requeue", "after a lost host or a preemption, and on request")
+	if lease := spec.Lease; lease != nil {
+		add(true, "Caller's lease", hex.EncodeToString(lease.Id))
+		add(lease.UntilStarted, "Needs its caller", "only until it has started")
+		add(lease.PatienceNs != 0, "Caller waits", time.Duration(lease.PatienceNs).String())
+	}
 	add(spec.Warn != nil, "Warn", fsm.SignalName(spec.Warn.GetSignal())+", "+LimitText(spec.Warn.GetBeforeNs())+" before the limit")
 	add(spec.Elastic != nil, "Grow after", time.Duration(fsm.GrowAfterNs(spec.Elastic)).String())
 	add(spec.Preemptible, "Preemptible", "yes")

@@ -281,7 +281,7 @@ type JobSummary struct {
 	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	// Of a job that waits for hosts, or of its first part that does.
 	Shortage JobSummary_Shortage `protobuf:"varint,531,opt,name=shortage,proto3,enum=muster.v1.JobSummary_Shortage" json:"shortage,omitempty"`
-	// Of a job that waits: the values of the label `partition` on the hosts that could run it, sorted.
+	// Of a job that waits: the values of the label `partition` on hosts that could run it, sorted.
 	// "" stands for hosts without that label. Absent if unknown, or if all hosts have the same value.
 	PossiblePartitions []string `protobuf:"bytes,630,rep,name=possible_partitions,json=possiblePartitions,proto3" json:"possible_partitions,omitempty"`
 	// Absent before rules of version 6, and for a living job in a brief listing.
@@ -1183,7 +1183,7 @@ func (x *BatchRecord) GetPriority() int32 {
 // LatestRun describes a world since its last requeue. The times of JobSummary cover all its runs.
 type LatestRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The status of the world, which may differ from that of its job.
+	// The status of the world, which may differ from that of its job; unspecified after its end.
 	Status Status `protobuf:"varint,1,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
 	// As WorldView.attempt.
 	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`

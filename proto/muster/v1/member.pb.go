@@ -1281,7 +1281,7 @@ type StopRankOrder struct {
 	ProcTimeoutNs int64 `protobuf:"varint,4,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
 	// Reason, for display.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Whether a time limit is the reason. Only batch jobs have it, from version 6 of the rules on.
+	// Whether a time limit is the reason. Only batch jobs have it, since rules of version 6.
 	AtTimeLimit   *bool `protobuf:"varint,650,opt,name=at_time_limit,json=atTimeLimit,proto3,oneof" json:"at_time_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4007,7 +4007,7 @@ type Notices_Notice struct {
 	WarnSignal uint32 `protobuf:"varint,5,opt,name=warn_signal,json=warnSignal,proto3" json:"warn_signal,omitempty"`
 	// For rank 0 of a world with Exec.steps: why it hangs. One finding always has the same text.
 	Hang string `protobuf:"bytes,530,opt,name=hang,proto3" json:"hang,omitempty"`
-	// For a rank of a world with Exec.steps: bit i is set if SpawnOrder.devices[i] is out of service.
+	// With Exec.steps: bit i is set if SpawnOrder.devices[i] is out of service.
 	GpusOut       uint64 `protobuf:"varint,600,opt,name=gpus_out,json=gpusOut,proto3" json:"gpus_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

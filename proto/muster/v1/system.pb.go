@@ -2462,8 +2462,8 @@ type SignalResponse struct {
 	// The first 1,000 others. Their hosts did not answer within a second, or their programs had just
 	// ended.
 	Missed []uint32 `protobuf:"varint,3,rep,packed,name=missed,proto3" json:"missed,omitempty"`
-	// Number of ranks that count as running and missed, but whose hosts had not started their programs
-	// yet, for example during the pull of an image.
+	// Number of ranks that count as running and missed, but whose hosts had not started their
+	// programs yet, for example during the pull of an image.
 	Unstarted     uint32 `protobuf:"varint,620,opt,name=unstarted,proto3" json:"unstarted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3334,7 +3334,7 @@ type ExplainResponse struct {
 	NowUnixMs int64 `protobuf:"varint,15,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
 	// The one of `notes` that describes the world's turn in the queue. Only the leader has it.
 	QueueNote string `protobuf:"bytes,650,opt,name=queue_note,json=queueNote,proto3" json:"queue_note,omitempty"`
-	// With `queue_note`: the limit of its team or user that holds the world back, if any; for display.
+	// With `queue_note`: the limit of its team or user that holds the world back, if any.
 	TeamLimit     string `protobuf:"bytes,651,opt,name=team_limit,json=teamLimit,proto3" json:"team_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

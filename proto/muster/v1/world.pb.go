@@ -2736,7 +2736,7 @@ type WorldSpec struct {
 	// the fault of a host. It needs a policy that restarts all ranks.
 	Requeue bool `protobuf:"varint,404,opt,name=requeue,proto3" json:"requeue,omitempty"`
 	// Present: the world is of no use without its caller, and is stopped when this lease ends. In a
-	// job, that stops the whole job. SDKs leave it out under older rules.
+	// job, that stops the whole job.
 	Lease         *CallerLease `protobuf:"bytes,600,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
