@@ -15,6 +15,7 @@ type LeasedJob struct {
 	IsWorld    bool
 	Owner      string
 	Lease      []byte
+	HasHosts   bool
 }
 
 // HasLeases reports whether all servers that may lead know the leases of callers.
@@ -31,7 +32,7 @@ func (s *State) LeasedJobs(from uint64) (jobs []LeasedJob, next uint64) {
 			return false
 		}
 		if w := s.byGeneration[generation]; w != nil && w.rec.Replica == nil && w.rec.End == nil && s.needsCaller(w) {
-			jobs = append(jobs, LeasedJob{w.rec.World, generation, true, w.rec.Owner, w.rec.Spec.Lease.Id})
+			jobs = append(jobs, LeasedJob{w.rec.World, generation, true, w.rec.Owner, w.rec.Spec.Lease.Id, w.places.Len() > 0})
 		}
 		if j := s.jobs.byGeneration[generation]; j != nil && !j.isEnding() {
 			jobs = append(jobs, s.leasesOf(j)...)
@@ -45,7 +46,8 @@ func (s *State) leasesOf(j *job) (leases []LeasedJob) {
 	for _, r := range j.roles {
 		_, first, hasWorld := r.worlds.Min()
 		if isLeasedRole(r.spec()) && (!hasWorld || s.needsCaller(first)) {
-			leases = append(leases, LeasedJob{j.name(), j.rec.Generation, false, j.rec.Owner, r.spec().World.Lease.Id})
+			hasHosts := hasWorld && first.places.Len() > 0
+			leases = append(leases, LeasedJob{j.name(), j.rec.Generation, false, j.rec.Owner, r.spec().World.Lease.Id, hasHosts})
 		}
 	}
 	return leases

@@ -163,6 +163,8 @@ type Predecessor struct {
 	// LastReportNs is the cluster time of its last report. If its agent runs and reaches the leader,
 	// it reports again by OverdueNs, which is within its lease.
 	LastReportNs, OverdueNs int64
+	// LatestNs is shortly before the end of that lease.
+	LatestNs int64
 }
 
 // PredecessorOf returns nil if the join of a host has no Predecessor, or is a retry.
@@ -173,8 +175,9 @@ func (s *State) PredecessorOf(j *musterv1.JoinRequest) *Predecessor {
 		return nil
 	}
 	lastNs, graceNs := s.lastReport.at(h.slot), s.core.Settings.GetGraceNs()
-	silenceNs := min(2*rec.timeouts.GetReportIntervalNs()+graceNs, rec.timeouts.GetLeaseNs()-graceNs)
-	return &Predecessor{Proc: rec.ref(), Address: rec.address(), LastReportNs: lastNs, OverdueNs: lastNs + silenceNs}
+	latestNs := lastNs + rec.timeouts.GetLeaseNs() - graceNs
+	overdueNs := min(lastNs+2*rec.timeouts.GetReportIntervalNs()+graceNs, latestNs)
+	return &Predecessor{Proc: rec.ref(), Address: rec.address(), LastReportNs: lastNs, OverdueNs: overdueNs, LatestNs: latestNs}
 }
 
 // LastReportNs returns the cluster clock at the last report of the present member of a seat; 0 for

@@ -127,7 +127,7 @@ func (l *leadership) refuseClone(ctx context.Context, j *musterv1.JoinRequest) (
 		l.clones.add(c)
 		return c.refusal(), nil
 	}
-	if c, hasClone := l.clones.find(j); hasClone && j.Address != c.original {
+	if c, hasClone := l.clones.find(j); hasClone && j.Address != c.original && !j.Rename {
 		c.clone = j.Address
 		return c.refusal(), nil
 	}
@@ -141,7 +141,7 @@ func (l *leadership) awaitPredecessor(ctx context.Context, j *musterv1.JoinReque
 	for {
 		var p *fsm.Predecessor
 		l.state.Read(func(s *fsm.State) { p = s.PredecessorOf(j) })
-		if p == nil || l.clock.NowNs() > p.OverdueNs {
+		if p == nil || l.clock.NowNs() > l.patienceNs(p, j) {
 			return nil, nil
 		}
 		hasSession := l.sessions.Attached(p.Proc)
@@ -156,6 +156,17 @@ func (l *leadership) awaitPredecessor(ctx context.Context, j *musterv1.JoinReque
 			return nil, fmt.Errorf("%w: the present agent of host %s may still run", ErrNotApplied, j.Machine)
 		}
 	}
+}
+
+// patienceNs returns until when a join waits for a silent agent. In a large pool, an agent may need
+// most of its lease to find a new leader, and a clone at another address must not overtake it.
+func (l *leadership) patienceNs(p *fsm.Predecessor, j *musterv1.JoinRequest) int64 {
+	_, hadSession := l.absent.sinceNs(id.MemberOf(p.Proc))
+	maySeekLeader := !hadSession && !l.sessions.Attached(p.Proc)
+	if maySeekLeader && j.Address != p.Address {
+		return p.LatestNs
+	}
+	return p.OverdueNs
 }
 
 // expectsReturn reports whether an agent without a session gets time to reconnect, before the

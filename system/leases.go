@@ -37,7 +37,7 @@ func (s *System) CallerHasGone(owner string, lease []byte) bool {
 	if err != nil {
 		return false
 	}
-	how, hasEnded := l.leases.Check(leases.Key{Owner: owner, ID: string(lease)})
+	how, hasEnded := l.leases.Check(leases.Key{Owner: owner, ID: string(lease)}, true)
 	return hasEnded || how == leases.Done
 }
 
@@ -66,7 +66,7 @@ func (l *leadership) followLeases(ctx context.Context) {
 		}
 		var waits []func() (*musterv1.Outcome, error)
 		for _, job := range l.leasedJobs() {
-			how, hasEnded := l.leases.Check(leases.Key{Owner: job.Owner, ID: string(job.Lease)})
+			how, hasEnded := l.leases.Check(leases.Key{Owner: job.Owner, ID: string(job.Lease)}, job.HasHosts)
 			if hasEnded && len(waits) < maxObserved {
 				waits = append(waits, l.term.Submit(ctx, stopByLeader(job, whyAbandoned[how])))
 			}

@@ -10,17 +10,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// MakeRaw leaves echo, editing and keys such as Ctrl-C to another terminal, until restore is
-// called. It does nothing unless the stream is a terminal.
-func MakeRaw(stream any) (restore func()) {
-	if file, ok := stream.(*os.File); ok {
-		if state, err := term.MakeRaw(int(file.Fd())); err == nil {
-			return func() { _ = term.Restore(int(file.Fd()), state) }
-		}
-	}
-	return func() {}
-}
-
 // Size returns the size of the first of the streams that is a terminal; nil if none is.
 func Size(streams ...any) *musterv1.WindowSize {
 	for _, stream := range streams {

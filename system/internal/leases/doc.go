@@ -6,6 +6,7 @@
 //	THE CALLER                          THE LEASE ENDS
 //	is reported as dead                 at once
 //	has closed its connection           after 3 s, since a proxy may have done that
+//	  and its job has no hosts          after a minute, since that costs others nothing
 //	is cut off, or has not called yet   after a minute
 //	is done                             after a minute, in which its job ends with its own status
 //

@@ -99,11 +99,12 @@ func (t *Table) End(key Key, how Parting) {
 func (t *Table) Deaths() <-chan struct{} { return t.deaths }
 
 // Check reports whether a lease has ended, and why. The minute of an unknown lease begins now.
-func (t *Table) Check(key Key) (how Parting, hasEnded bool) {
+// holdsRoom is false if the question is about a job that only waits.
+func (t *Table) Check(key Key, holdsRoom bool) (how Parting, hasEnded bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l := t.get(key)
-	if l.how == HungUp {
+	if l.how == HungUp && holdsRoom {
 		return l.how, l.absent > hangUpGrace
 	}
 	return l.how, l.how == Killed || l.absent > minute

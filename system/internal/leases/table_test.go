@@ -28,7 +28,7 @@ func TestTable_LeaseOutlastsItsCalls(t *testing.T) {
 		table, ticks := NewTable(), 0
 		c.do(table)
 		for ; ticks < never; ticks++ {
-			if _, hasEnded := table.Check(key); hasEnded {
+			if _, hasEnded := table.Check(key, true); hasEnded {
 				break
 			}
 			table.Advance(Tick)

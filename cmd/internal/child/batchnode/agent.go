@@ -118,7 +118,7 @@ type Notice struct {
 	Guest        Guest  `json:",omitzero"`
 	Exec         string `json:",omitempty"`
 	ExecHasEnded bool   `json:",omitempty"`
-	// GPUsOut replaces the GPUs of the node that are out of service.
+	// GPUsOut replaces the GPUs of the node that are out of service. It has an empty Visitor, too.
 	GPUsOut *GPUSet `json:",omitempty"`
 
 	Signal syscall.Signal       `json:",omitempty"`

@@ -185,7 +185,8 @@ func (h *Hold) Release(status Status) error {
 func (h *Hold) Detach() error { return h.end(release{Detaches: true}) }
 
 func (h *Hold) end(r release) error {
-	h.visit.closeIfSilent(callerPatience)
+	stop := h.visit.obeySignals()
+	defer stop()
 	h.stream.send(message{Release: &r})
 	return h.Err()
 }

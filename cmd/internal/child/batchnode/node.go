@@ -205,14 +205,14 @@ func (n *node) obey(notices []Notice) {
 		switch script := int(n.script.Load()); {
 		case notice.ExecHasEnded:
 			n.guests.end(notice.Guest, notice.Exec)
-		case notice.Visitor != nil:
-			go n.serveVisit(notice)
 		case notice.GPUsOut != nil:
 			select {
 			case <-n.gpusOut: // outdated
 			default:
 			}
 			n.gpusOut <- *notice.GPUsOut
+		case notice.Visitor != nil:
+			go n.serveVisit(notice)
 		case notice.Hang != "":
 			n.receiveHang(notice.Hang)
 		case notice.Signal == 0:

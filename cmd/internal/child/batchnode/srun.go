@@ -31,9 +31,6 @@ var ErrOtherJob = errors.New("that is another job")
 // ErrLost is in the error of a step whose visit has ended before its last output and its exits.
 var ErrLost = errors.New("lost")
 
-// abortPatience is how long an srun that must end waits for a sign of its job.
-const abortPatience = 10 * time.Second
-
 // Ulimits are the umask and the limits that tasks get.
 type Ulimits = proc.Ulimits
 
@@ -101,7 +98,7 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 }
 
 func (s *srun) run(ctx context.Context) (code int, err error) {
-	stopWatching := context.AfterFunc(ctx, func() { s.Visit.closeIfSilent(abortPatience) })
+	stopWatching := context.AfterFunc(ctx, s.Visit.closeIfSilent)
 	defer stopWatching()
 	if err := s.prepare(); err != nil {
 		return 0, err
@@ -125,6 +122,8 @@ func (s *srun) run(ctx context.Context) (code int, err error) {
 	signal.Notify(signals,
 		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
 	defer signal.Stop(signals)
+	stopObeying := s.Visit.obeySignals()
+	defer stopObeying()
 	if err := ctx.Err(); err != nil { // a signal has arrived before Notify
 		return 0, err
 	}

@@ -196,7 +196,6 @@ func (v *supervision) obey(s syscall.Signal) {
 	default:
 		if v.Visit != nil {
 			v.Visit.abortedBy.Store(int64(s))
-			v.Visit.closeIfSilent(abortPatience)
 		}
 		v.killAll("forcing job termination")
 	}

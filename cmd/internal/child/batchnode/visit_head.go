@@ -153,6 +153,9 @@ const lastWords = time.Second
 // awaitVisitors waits until visitors have the last output and the exits of their tasks.
 func (h *head) awaitVisitors(deadline time.Time) {
 	for h.visitingSteps.Load() > 0 && time.Now().Before(deadline) {
+		if h.stopped.Err() != nil {
+			h.guests.endDetached()
+		}
 		time.Sleep(pollInterval)
 	}
 }

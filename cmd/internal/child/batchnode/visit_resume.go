@@ -8,7 +8,10 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
+	"os/signal"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -71,13 +74,38 @@ func (v *Visit) reconnect(ctx context.Context) error {
 	}
 }
 
-// closeIfSilent ends the visit unless the head answers within some time. A caller that wants to
-// exit calls it, since a visit waits for the servers and the agent without a limit. v may be nil.
-func (v *Visit) closeIfSilent(patience time.Duration) {
+// abortPatience is how long a caller that must exit waits for a sign of its job.
+const abortPatience = 10 * time.Second
+
+// obeySignals lets the user end a visit that waits for the servers or the agent, which it does
+// without a limit. As in a step, that takes Ctrl-C twice. v may be nil.
+func (v *Visit) obeySignals() (stop func()) {
+	if v == nil {
+		return func() {}
+	}
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
+	go func() {
+		var last time.Time
+		for received := range signals {
+			if received != syscall.SIGINT || time.Since(last) < time.Second {
+				v.closeIfSilent()
+			}
+			last = time.Now()
+		}
+	}()
+	return func() {
+		signal.Stop(signals)
+		close(signals)
+	}
+}
+
+// closeIfSilent ends the visit unless the head answers within abortPatience. v may be nil.
+func (v *Visit) closeIfSilent() {
 	if v == nil {
 		return
 	}
-	late := time.AfterFunc(patience, func() { v.lose(errors.New("its first node cannot be reached")) })
+	late := time.AfterFunc(abortPatience, func() { v.lose(errors.New("its first node cannot be reached")) })
 	go func() {
 		_, _ = v.session.Ping() // it fails only if the visit has ended
 		late.Stop()
@@ -180,5 +208,17 @@ func (g *guests) end(guest Guest, exec string) {
 	if v := g.visits[guest]; v != nil && v.exec == exec {
 		_ = v.Close()
 		delete(g.visits, guest)
+	}
+}
+
+// endDetached ends the visits without an exec. No caller returns to a job that is being stopped.
+func (g *guests) endDetached() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for guest, v := range g.visits {
+		if !v.isAttached() {
+			_ = v.Close()
+			delete(g.visits, guest)
+		}
 	}
 }

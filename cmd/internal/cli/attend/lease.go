@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,7 +44,7 @@ func Take(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) (*Lease,
 	first := make(chan error, 2)
 	go func() {
 		first <- cluster.Attend(held, &musterv1.AttendRequest{Lease: l.id}, func() { first <- nil })
-		l.hold(held, func(text string) { note(cmd, text) })
+		l.hold(held, func(text string) { fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", cmd.Name(), text) })
 	}()
 	err := <-first
 	if err == nil {
@@ -61,16 +62,9 @@ func Take(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) (*Lease,
 func (l *Lease) hold(ctx context.Context, tell func(string)) {
 	for ctx.Err() == nil {
 		next := time.After(minCallInterval)
-		outage := time.AfterFunc(quietOutage, func() {
-			tell("waiting for the servers; the job goes on if they are down, but ends after a minute if only this machine is cut off")
-		})
-		_ = l.cluster.Attend(ctx, &musterv1.AttendRequest{Lease: l.id}, func() { // the job or the exec shows a lasting refusal
-			wasQuiet := outage.Stop()
-			if !wasQuiet {
-				tell("the servers answer again")
-			}
-		})
-		outage.Stop()
+		endWait := watchOutage(ctx, tell)
+		_ = l.cluster.Attend(ctx, &musterv1.AttendRequest{Lease: l.id}, endWait) // the job or the exec shows a lasting refusal
+		endWait()
 		select {
 		case <-next:
 		case <-ctx.Done():
@@ -78,11 +72,22 @@ func (l *Lease) hold(ctx context.Context, tell func(string)) {
 	}
 }
 
-func note(cmd *cobra.Command, text string) {
-	if terminal.IsTerminal(cmd.ErrOrStderr()) {
-		text += "\r" // it may be raw
-	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", cmd.Name(), text)
+// watchOutage tells the user if the wait for a leader is long, and returns Ctrl-C to them meanwhile.
+func watchOutage(ctx context.Context, tell func(string)) (endWait func()) {
+	told := make(chan struct{})
+	timer := time.AfterFunc(quietOutage, func() {
+		defer close(told)
+		terminal.SuspendRaw()
+		tell("waiting for the servers; the job goes on if they are down, but ends after a minute if only this machine is cut off")
+	})
+	return sync.OnceFunc(func() {
+		wasQuiet := timer.Stop()
+		if !wasQuiet && ctx.Err() == nil {
+			<-told
+			tell("the servers answer again")
+			terminal.ResumeRaw()
+		}
+	})
 }
 
 // ID returns the value for ExecStart.Lease.

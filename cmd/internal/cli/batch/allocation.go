@@ -157,9 +157,7 @@ func (a *allocation) takeLease() (err error) {
 	}
 	s := a.submission
 	s.lease = &musterv1.CallerLease{Id: a.lease.ID(), PatienceNs: int64(a.immediate), UntilStarted: s.given.Has("no-shell")}
-	if !s.lease.UntilStarted {
-		s.batch.Lease = hex.EncodeToString(a.lease.ID())
-	}
+	s.batch.Lease = hex.EncodeToString(a.lease.ID())
 	return nil
 }
 

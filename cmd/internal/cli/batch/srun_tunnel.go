@@ -14,10 +14,11 @@ import (
 
 // execTunnel is a batchnode.Tunnel.
 type execTunnel struct {
-	exec    *client.Exec
-	cluster *client.Cluster
-	start   *musterv1.ExecStart
-	unread  []byte
+	exec     *client.Exec
+	cluster  *client.Cluster
+	start    *musterv1.ExecStart
+	reopened time.Time // zero for the first tunnel
+	unread   []byte
 	// wasAborted means that the exec has ended although neither the head nor the leader has ended it.
 	wasAborted bool
 
@@ -59,12 +60,13 @@ func (t *execTunnel) explain(exit *musterv1.ExecExit) error {
 func (t *execTunnel) Reopen(ctx context.Context) (batchnode.Tunnel, error) {
 	const interval, callTimeout = 500 * time.Millisecond, 15 * time.Second
 	for t.wasAborted && t.mayHeadLive(ctx) {
-		time.Sleep(interval) // also if each new exec is aborted at once
+		time.Sleep(interval - time.Since(t.reopened)) // also if each new exec is aborted at once
+		t.reopened = time.Now()
 		requestCtx, cancel := context.WithTimeout(ctx, callTimeout)
 		running, err := t.cluster.Exec(requestCtx, t.start)
 		cancel()
 		if err == nil {
-			return &execTunnel{exec: running, cluster: t.cluster, start: t.start}, nil
+			return &execTunnel{exec: running, cluster: t.cluster, start: t.start, reopened: t.reopened}, nil
 		}
 		switch client.RefusalOf(err).GetReason() {
 		case musterv1.Reason_REASON_NOT_ALLOWED, musterv1.Reason_REASON_UNSUPPORTED:

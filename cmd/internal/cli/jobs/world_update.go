@@ -79,7 +79,7 @@ is refused while tasks or replicas have no world yet, since those would run as s
 	}
 	f.program.Register(cmd)
 	cmd.Flags().VisitAll(showDefaultAsUnchanged)
-	cmd.Flags().Lookup("devices").Usage = "present number of GPUs for each rank, which an update cannot change"
+	cmd.Flags().Lookup("devices").Usage = "present number of GPUs for each rank, which an update cannot change (default: unchanged)"
 	flagdef.Words(cmd, &f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
 	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "",
 		"signal that asks the new program to end, such as USR1 (default: unchanged)")

@@ -49,7 +49,7 @@ func tellOfGPUsOut(one *run, out uint64) {
 	isKnown := one.toldGPUsOut != nil && *one.toldGPUsOut == out
 	if !isKnown && isBatchNode(one.rank.Order) && len(one.rank.Order.GetDevices()) > 0 {
 		one.toldGPUsOut = &out
-		one.program.Tell(batchnode.Notice{GPUsOut: new(batchnode.GPUSet(out))}.Line())
+		one.program.Tell(batchnode.Notice{GPUsOut: new(batchnode.GPUSet(out)), Visitor: &batchnode.AgentAddress{}}.Line())
 	}
 }
 

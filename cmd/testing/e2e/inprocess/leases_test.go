@@ -70,6 +70,8 @@ func TestLease_KeepsAJobInEachPhaseOnlyForItsOwner(t *testing.T) {
 		require.Empty(t, ended())
 		hangUp()
 		time.Sleep(6 * time.Second)
+		require.Equal(t, []string{"runs"}, ended())
+		time.Sleep(time.Minute)
 		require.Equal(t, []string{"runs", "waits", "depends"}, ended())
 	})
 }

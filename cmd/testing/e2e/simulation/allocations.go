@@ -55,6 +55,8 @@ type fate struct {
 	name        string
 	strike      func(a *allocation)
 	least, most time.Duration
+	// sparesQueued means that a job without hosts gets a minute more.
+	sparesQueued bool
 }
 
 var fates = []fate{
@@ -71,7 +73,7 @@ var fates = []fate{
 		_ = a.companion.Cluster().Attend(context.Background(), death, func() {}) // the lease also runs out
 		a.companion.Close()
 	}},
-	{name: "is killed with its companion", most: 6 * time.Second, strike: func(a *allocation) {
+	{name: "is killed with its companion", most: 6 * time.Second, sparesQueued: true, strike: func(a *allocation) {
 		a.caller.Close()
 		a.companion.Close()
 	}},
@@ -96,6 +98,9 @@ func (c *cluster) executeAllocations(p plan, users workload.Config) {
 	for i, f := range slices.Concat(fates, fates) {
 		a := &allocation{cluster: c, name: fmt.Sprint("allocation-", i), lease: fmt.Appendf(nil, "%16d", i)}
 		phase, delay := pick(r, workload.AllocationPhases...), between(r, 3*time.Second, callerMinute)
+		if f.sparesQueued && !phase.HasHosts() {
+			f.least, f.most = callerMinute, f.most+callerMinute
+		}
 		all.Go(func() {
 			a.caller, a.companion = a.hold("caller"), a.hold("companion")
 			defer a.caller.Close()

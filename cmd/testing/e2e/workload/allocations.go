@@ -21,6 +21,9 @@ const (
 	runningPhase
 )
 
+// HasHosts reports whether a job holds room in this phase.
+func (p AllocationPhase) HasHosts() bool { return p >= pullingPhase }
+
 // AllocationPhases has all of them.
 var AllocationPhases = []AllocationPhase{queuedPhase, dependentPhase, pullingPhase, runningPhase}
 
