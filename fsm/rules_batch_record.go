@@ -28,7 +28,11 @@ const (
 // BatchRecordOf returns the batch record of a job with some labels and a spec, which may be nil.
 // Clients need it only for a JobSummary that has no record.
 func BatchRecordOf(labels []*musterv1.Label, spec *musterv1.WorldSpec) *musterv1.BatchRecord {
-	b := &musterv1.BatchRecord{
+	return fillBatchRecord(&musterv1.BatchRecord{}, labels, spec)
+}
+
+func fillBatchRecord(b *musterv1.BatchRecord, labels []*musterv1.Label, spec *musterv1.WorldSpec) *musterv1.BatchRecord {
+	*b = musterv1.BatchRecord{
 		Qos:             qosInSpec(spec),
 		RankMilliCpus:   spec.GetResources().GetMilliCpus(),
 		RankMemoryBytes: spec.GetResources().GetMemoryBytes(),

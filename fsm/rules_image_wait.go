@@ -211,7 +211,8 @@ func (r *role) misses(peer *role) bool {
 // was added later and has had no hosts, since that replica may never fit.
 func awaitsRelease(w *world) bool {
 	if w.places.Len() == 0 {
-		return w.rec.Gang != 0 || w.rec.ImageWaitEndedNs != 0
+		isOfFirstStart := w.rec.Gang != 0 || w.rec.Replica.GetNumber() == 0
+		return isOfFirstStart || w.rec.ImageWaitEndedNs != 0
 	}
 	return w.waitingRuns() > 0 || len(w.vacant) > 0 || !w.hasSpawnOrders()
 }

@@ -11,7 +11,7 @@ import (
 // requeue. For example, a job runs for 20 s, is requeued, and runs for 97 s. Its summary has 117 s,
 // and its latest run 97 s.
 //
-// Only a job of one world has a latest run. It is computed on demand while the world lives. At the
+// LatestRun is only for a job of one world. It is computed on demand while the world lives. At the
 // world's end it is stored in the totals, since a job may outlast the record of its world.
 
 const (
@@ -66,11 +66,15 @@ func (s *State) finalRun(w *world) *musterv1.LatestRun {
 	return run
 }
 
-// hostsInRankOrder names each host on which a rank of w runs or last ran.
+// hostsInRankOrder names each host on which a rank of w is placed, or else last ran.
 func (s *State) hostsInRankOrder(w *world) (names []string) {
 	seen := map[string]bool{"": true} // skips ranks without a host
-	for _, slot := range w.members.from(0) {
-		name := s.recs.at(slot).machine()
+	for rank, slot := range w.members.from(0) {
+		rec := s.recs.at(slot)
+		name := rec.machine()
+		if rec.phase() == heldBack && s.hostOf(w, rank) != nil { // only its order names the host
+			name = s.hostOf(w, rank).name
+		}
 		if !seen[name] {
 			seen[name] = true
 			names = append(names, name)

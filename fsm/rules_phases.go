@@ -3,7 +3,6 @@ package fsm
 import (
 	"slices"
 
-	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -19,7 +18,7 @@ import (
 //	its host leaves          moves     moves         fails        fails       vacateHost
 //	another agent joins      stays     is reordered  fails        fails       hostRestarted
 //	its host ceases to fit   moves     waits (2)     stays        stays       takeBackUnsuitable
-//	and it is restarted      moves     is stopped    is stopped   is stopped  stopRanksThatMove
+//	and it is restarted      moves     is stopped    is stopped   is stopped  movesWhileItRuns
 //	its host refuses it      moves     moves         moves        fails       hostRefused
 //	its world is stopped     stops (3) ends (4)      is stopped   is stopped  targetWorker
 //	its world restarts       stops (3) is stopped    is stopped   is stopped  targetWorker
@@ -100,10 +99,14 @@ func (s *State) takeBackUnreceived(hello *musterv1.HelloMember) {
 	if !s.follows(placesAwaitTheirHost) {
 		return
 	}
+	h := s.hostAt(hello.Proc.GetRank())
+	if s.holdsReplacedRun(h, hello) {
+		return
+	}
 	isReceived := func(r *record) bool {
 		return r.assigned() > musterv1.Assignment_STATE_ASSIGNED || slices.Contains(hello.Held, r.order)
 	}
-	for _, p := range slices.Clone(s.hostAt(hello.Proc.GetRank()).places) {
+	for _, p := range slices.Clone(h.places) {
 		w := s.worlds[p.World]
 		if s.anyRankOfPlace(w, p.Place, isReceived) || s.stillFits(w, p) {
 			continue
@@ -113,38 +116,37 @@ func (s *State) takeBackUnreceived(hello *musterv1.HelloMember) {
 	}
 }
 
-// stopRanksThatMove restarts some ranks through a stop if one of them may run, and is to get
-// another host. It reports whether it did. Only on the same host does a run await its predecessor.
-func (s *State) stopRanksThatMove(w *world, ranks []uint32) bool {
-	movesWhileItRuns := func(rank uint32) bool {
-		p, isPlaced := w.places.Get(placeOf(w.rec, rank))
-		if !isPlaced || !s.isBoundToHost(w, p) {
+// holdsReplacedRun reports whether a hello lists an order that is no present run on its host. That
+// may be the earlier run of any rank there.
+func (s *State) holdsReplacedRun(h *host, hello *musterv1.HelloMember) bool {
+	present := 0
+	for seat := range s.ranksOn(h) {
+		_, rec := s.lookup(seat)
+		if slices.Contains(hello.Held, rec.spawnedBy()) {
+			present++
+		}
+	}
+	return present < len(hello.Held)
+}
+
+// movesWhileItRuns reports whether the restart of some ranks, which ascend, would take a place from
+// a host that may still run it. Only on the same host does a run await its predecessor, so such a
+// move needs the stop of all ranks.
+func (s *State) movesWhileItRuns(w *world, ranks []uint32) bool {
+	keepsItsPlace := func(r *record) bool {
+		_, isRestarted := slices.BinarySearch(ranks, r.rank)
+		return !isRestarted && r.phase() > heldBack
+	}
+	places := w.places.Values()
+	othersGoOn := func(p *musterv1.PlaceRecord) bool { return s.anyRankOfPlace(w, p.Place, keepsItsPlace) }
+	return w.rec.Spec.GetExec() != nil && slices.ContainsFunc(places, func(p *musterv1.PlaceRecord) bool {
+		if othersGoOn(p) || !s.isBoundToHost(w, p) {
 			return false
 		}
-		leavesDuringPull := hasImage(w.rec.Spec) && !s.hostAt(p.Host).mayStart(p)
-		return leavesDuringPull || !s.stillFits(w, p)
-	}
-	if w.rec.Spec.GetExec() == nil || !slices.ContainsFunc(ranks, movesWhileItRuns) {
-		return false
-	}
-	why := "a restart of " + printRanks(ranks) + " was requested"
-	cause := s.newCause(musterv1.Cause_FAULT_REQUEST, why)
-	cause.Caller = s.entry.caller
-	s.setFirstCause(w, cause)
-	restarting := musterv1.RestartPolicy_RANKS_FAILED
-	if placeOf(w.rec, ranks[0]) == 0 && movesWhileItRuns(ranks[0]) {
-		restarting = musterv1.RestartPolicy_RANKS_ALL // They must meet at the next host of rank 0.
-	}
-	s.stopRanks([]ending{{world: w, restarting: restarting}}, why)
-	for _, rank := range ranks {
-		_, rec := s.lookup(id.Worker(w.rec.World, rank))
-		switch {
-		case s.isStopTarget(w, rec):
-		case rec.phase() == runEnded: // A partial restart would spare a completed rank.
-			s.restartRank(w, rank)
-		default:
-			s.targetWorker(s.stops[w.rec.Stop], w, rec)
-		}
-	}
-	return true
+		leavesDuringPull := hasImage(w.rec.Spec) && !s.hostAt(p.Host).mayStart(p) // see mustLeaveHost
+		staysAsMaster := p.Place == 0 && slices.ContainsFunc(places, func(other *musterv1.PlaceRecord) bool {
+			return othersGoOn(other) && s.mayRunPlace(w, other)
+		})
+		return (leavesDuringPull && !staysAsMaster) || !s.stillFits(w, p)
+	})
 }

@@ -164,7 +164,7 @@ func (s *State) restartAnswer(ranks uint32) *musterv1.Outcome {
 // Restarts of some ranks.
 
 // restartSomeRanks restarts the ranks that a request selects. No episode begins, and the other
-// ranks go on. For a rank that must change its host, see stopRanksThatMove.
+// ranks go on. For a rank that must change its host, see movesWhileItRuns.
 func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {
 	ranks, refusal := s.ranksToRestart(w, q)
 	if refusal != nil {
@@ -182,10 +182,12 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 			"rank 0 of world %s has or needs another host than when its ranks were started, so restarted ranks could not meet the others: restart all ranks",
 			w.rec.World)
 	}
-	isStopping := s.stopRanksThatMove(w, ranks)
-	if isStopping {
-		s.settle()
-		return s.restartAnswer(uint32(len(ranks)))
+	if s.movesWhileItRuns(w, ranks) {
+		if len(ranks) == int(Size(w.rec.Spec)) {
+			return s.restartAll(w, q)
+		}
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "ranks",
+			"a rank of job %s needs another host, and would start there before it has ended: restart all ranks", w.rec.World)
 	}
 	for _, rank := range ranks {
 		s.restartRank(w, rank)

@@ -42,6 +42,8 @@ import (
 
 // JobList collects one page of ListJobs in short steps, between which Apply can run.
 type JobList struct {
+	spareRecords []musterv1.BatchRecord // see newBatchRecord
+
 	// Queued has the summaries of waiting jobs, by the generation of the world that is in the queue.
 	Queued map[uint64]*musterv1.JobSummary
 
@@ -411,7 +413,7 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 	isSelected := l.selects(r, headOfWorld(rec)) && s.mayFilter(r, l.q.Labels, rec.World, rec.Generation)
 	if isSelected && isSubmitted(rec) && s.sees(r, rec) {
-		v := s.viewSummaryOfWorld(rec, l.q.Brief)
+		v := s.viewSummaryOfWorld(rec, l)
 		l.add(v, s.QueuedWorld(v))
 		if rec.AwaitsImage {
 			l.bytes += maxPullBytes
@@ -434,7 +436,7 @@ func (s *State) viewSummaryOfJob(j *job) *musterv1.JobSummary {
 
 // viewSummaryOfWorld is summarizeWorld with a short cut. Most worlds of a long queue have never
 // run, so their stored totals are current. A brief listing would drop their command.
-func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, isBrief bool) *musterv1.JobSummary {
+func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, l *JobList) *musterv1.JobSummary {
 	w := s.byGeneration[rec.Generation]
 	isEmpty := w != nil && w.joined == 0 && w.places.Len() == 0
 	hasNeverRun := rec.Totals != nil && rec.Totals.StartedUnixMs == 0 && rec.PlacedNs == 0 && rec.Attempt <= 1
@@ -447,8 +449,10 @@ func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, isBrief bool) *mus
 	v.Private = rec.Spec.Private
 	v.Labels = rec.Labels
 	v.Ranks, v.Gpus = sizeOfSpec(rec.Spec)
-	if !isBrief {
-		v.Batch = s.batchRecord(rec.Labels, rec.Spec)
+	if !l.q.Brief {
+		if s.follows(jobsHaveBatchRecords) {
+			v.Batch = fillBatchRecord(l.newBatchRecord(), rec.Labels, rec.Spec)
+		}
 		v.Command = printCommand(rec.Spec.Exec)
 		v.Reason = rec.Condition.Reason
 		v.Account = timeAccount(rec, s.core.ClockNs)
@@ -457,6 +461,16 @@ func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, isBrief bool) *mus
 	}
 	s.classifySummary(v, nil)
 	return v
+}
+
+// newBatchRecord allocates in blocks, since a long queue needs a record for each job.
+func (l *JobList) newBatchRecord() *musterv1.BatchRecord {
+	if len(l.spareRecords) == 0 {
+		l.spareRecords = make([]musterv1.BatchRecord, 32)
+	}
+	b := &l.spareRecords[0]
+	l.spareRecords = l.spareRecords[1:]
+	return b
 }
 
 // listPast adds a record of the history, if the request selects it and the caller sees it.

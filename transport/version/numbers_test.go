@@ -28,6 +28,7 @@ var droppable = map[protoreflect.FullName]string{
 	"muster.v1.ViewRequest.with_places": "the view then lists no places",
 	"muster.v1.Exit.unwell":             "the same",
 	"muster.v1.ExecStart.resumable":     "the command then ends with its call, as the answer says",
+	"muster.v1.ExecStart.lease":         "the command then waits a minute for its caller, and Attend is refused",
 }
 
 // numbered is a field, or a value of an enum.

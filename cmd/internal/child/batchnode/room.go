@@ -132,7 +132,7 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 	return g, true
 }
 
-// chooseGPUs prefers sound GPUs, and among those free ones. Only an overlapping step gets held GPUs.
+// chooseGPUs prefers sound GPUs, and then free ones. Only an overlapping step gets held GPUs.
 func (n *nodeRoom) chooseGPUs(count int, overlaps bool) (chosen []int) {
 	type kind struct{ isOut, isHeld bool }
 	for _, wanted := range []kind{{}, {isHeld: true}, {isOut: true}, {isOut: true, isHeld: true}} {

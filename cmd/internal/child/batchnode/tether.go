@@ -12,7 +12,7 @@ import (
 //
 // It adds nothing to the bytes, so the other end may be a plain connection of an older release.
 // Each end counts what it has received, and keeps the last bytes that it has written. On a new
-// connection the ends exchange their counts, and repeat the rest. Without one, both directions wait.
+// connection the ends exchange their counts, and repeat the rest. Without one, they wait.
 //
 // For example, the head has written 900 bytes, and srun has received 700 when the agent dies. srun
 // names 700 on the next connection, and the head begins there.

@@ -38,7 +38,7 @@ type Tunnel interface {
 	io.ReadWriteCloser
 	// Err returns why Read has failed, for people; nil until then.
 	Err() error
-	// Reopen waits for another tunnel to the head, after Read has failed. It fails if the head is gone.
+	// Reopen waits for another tunnel, after Read has failed. It fails if the head is gone.
 	Reopen(ctx context.Context) (Tunnel, error)
 }
 

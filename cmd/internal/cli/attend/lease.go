@@ -72,7 +72,7 @@ func (l *Lease) hold(ctx context.Context, tell func(string)) {
 	}
 }
 
-// watchOutage tells the user if the wait for a leader is long, and returns Ctrl-C to them meanwhile.
+// watchOutage tells the user if the wait for a leader is long, and lets Ctrl-C work meanwhile.
 func watchOutage(ctx context.Context, tell func(string)) (endWait func()) {
 	told := make(chan struct{})
 	timer := time.AfterFunc(quietOutage, func() {

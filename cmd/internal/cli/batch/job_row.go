@@ -245,7 +245,10 @@ func (r *jobRow) runOf(w *musterv1.WorldView) *musterv1.LatestRun {
 func (r *jobRow) setWorld(w *musterv1.WorldView) {
 	r.spec = w.Spec
 	r.worlds = []*musterv1.WorldView{w}
-	r.setHosts(hostsOf(r.worlds))
+	hasHostsOfRun := r.job.GetLatestRun().GetHosts() != "" && !r.hasCutHosts() // also of ranks without orders
+	if !hasHostsOfRun {
+		r.setHosts(hostsOf(r.worlds))
+	}
 	if render.HasEnded(w) {
 		r.end = cmp.Or(r.end, timeOfMs(w.Condition.SinceUnixMs))
 	}

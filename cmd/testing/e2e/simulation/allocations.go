@@ -18,7 +18,7 @@ import (
 // attend, a caller and its companion both hold the lease. Meanwhile an agent crashes, and so does
 // one server, or all of them for longer than a lease of a caller.
 
-// leaseHolds fails unless an allocation ends in time after its caller has gone, and never otherwise.
+// leaseHolds fails unless an allocation ends soon after its caller has gone, and only then.
 const leaseHolds workload.Check = "lease"
 
 const (
@@ -143,18 +143,24 @@ func (a *allocation) meet(f fate, outage workload.Span) {
 		deadline = latest.Add(callerMinute + noticeTime)
 	}
 	f.strike(a)
-	time.Sleep(time.Until(deadline))
+	if f.least > 0 {
+		a.checkAt(struck.Add(f.least-2*time.Second), f, false)
+	}
+	a.checkAt(deadline, f, f.most != 0)
+}
+
+func (a *allocation) checkAt(at time.Time, f fate, mustBeStopped bool) {
+	time.Sleep(time.Until(at))
 	found, err := a.admin.FindJob(context.Background(), &musterv1.FindJobRequest{Name: a.name})
 	job := found.GetJob()
-	hasEnded := job.GetEndedUnixMs() != 0
 	isStopped := job.GetStatus() == musterv1.Status_STATUS_STOPPED || job.GetStatus() == musterv1.Status_STATUS_STOPPING
-	isEarly := hasEnded && job.EndedUnixMs < struck.Add(f.least).UnixMilli()
+	lives := err == nil && job.GetEndedUnixMs() == 0 && !isStopped
 	switch {
-	case f.most == 0 && err == nil && !hasEnded && !isStopped:
-		a.record.Reach(callerOutlasted, a.name)
-	case f.most != 0 && isStopped && !isEarly:
+	case mustBeStopped && isStopped:
 		a.record.Reach(callerLost, a.name)
+	case !mustBeStopped && lives:
+		a.record.Reach(callerOutlasted, a.name)
 	default:
-		a.record.Failf(leaseHolds, time.Now(), []string{a.name}, "%v after its caller %s, the job is {%v}: %v", time.Since(struck), f.name, job, err)
+		a.record.Failf(leaseHolds, time.Now(), []string{a.name}, "its caller %s, and now the job is {%v}: %v", f.name, job, err)
 	}
 }
