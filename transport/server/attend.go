@@ -7,6 +7,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/form"
 	"muster/transport/rpcstatus"
 )
@@ -51,4 +52,14 @@ func (s *Server) hasLostCaller(claim *musterv1.ExecClaim) bool {
 	var rights fsm.Rights
 	s.local(func(st *fsm.State) { rights, _ = st.RightsOf(claim.GetOwner()) })
 	return s.cfg.System.CallerHasGone(rights.Owner(), claim.Lease)
+}
+
+// refuseBeforeRestore makes the callers of a lost cluster try again. The new one does not know them
+// or their jobs yet, and they would take that for the end of their commands.
+func (s *Server) refuseBeforeRestore(method string) error {
+	outlastsCluster := method == musterv1grpc.JobService_Attend_FullMethodName || method == musterv1grpc.SystemService_Exec_FullMethodName
+	if outlastsCluster && s.cfg.AwaitsRestore != nil && s.cfg.AwaitsRestore() {
+		return rpcstatus.New(musterv1.Reason_REASON_RESTORING, "this new cluster is waiting for `muster state restore`; try again after that")
+	}
+	return nil
 }

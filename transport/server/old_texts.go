@@ -11,7 +11,6 @@ import (
 )
 
 func batchAdvice(text string) string {
-	//lint:ignore SA1019 advice has no codes yet
 	return form.BatchAdvice(text)
 }
 

@@ -143,6 +143,8 @@ type Config struct {
 	// Limited is called with the name of a limit that has ended a connection or a call. It must not
 	// block.
 	Limited func(limit string)
+	// AwaitsRestore reports whether this is a new cluster that waits for its state. It may be nil.
+	AwaitsRestore func() bool
 }
 
 // Server serves gRPC on one node. Safe for concurrent use.

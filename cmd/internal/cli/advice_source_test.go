@@ -24,8 +24,6 @@ import (
 	"muster/transport/form"
 )
 
-//lint:file-ignore SA1019 the servers still reword advice with form.BatchAdvice
-
 // These tests read each message in the product's source, and try the advice in it.
 
 type sourceMessage struct{ file, text string }

@@ -202,7 +202,7 @@ func (n *Node) assemble() {
 	n.server = server.New(server.Config{
 		System: n.system, Sessions: n.hub, Node: n, Output: n.output, Archives: n.archives,
 		Keys: cfg.Keys, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"),
-		Handled: n.metrics.Handled, Limited: n.metrics.Limited, Refused: n.metrics.Denied,
+		Handled: n.metrics.Handled, Limited: n.metrics.Limited, Refused: n.metrics.Denied, AwaitsRestore: n.awaitsRestore,
 	})
 	n.archives.Bind(n.server.ArchivePeers())
 	n.web = n.newWeb()

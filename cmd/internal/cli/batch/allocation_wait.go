@@ -192,5 +192,8 @@ func isEnding(world *musterv1.WorldView) bool {
 // whyEnded returns the cluster's reason, with the names that Slurm has for the options in it.
 func whyEnded(world *musterv1.WorldView) error {
 	why := cmp.Or(world.GetFirstCause().GetText(), world.GetCondition().GetReason())
+	if world.GetFirstCause() == nil && world.GetCondition().GetStatus() == musterv1.Status_STATUS_STOPPING {
+		why = "it was stopped: " + why // the bare reason of a stop need not be a sentence
+	}
 	return errors.New(withSlurmOptions(why))
 }

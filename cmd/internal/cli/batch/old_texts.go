@@ -75,7 +75,6 @@ func failureOfCause(cause *musterv1.Cause) musterv1.Failure {
 // The rest of this file rewords errors for the users of Slurm's commands.
 
 func batchAdvice(text string) string {
-	//lint:ignore SA1019 advice has no codes yet
 	return form.BatchAdvice(text)
 }
 

@@ -128,7 +128,11 @@ func (k *call) changeJobs(idLists []string, change rowChange) error {
 // failFor prints the error of one id as Slurm does.
 func (k *call) failFor(id jobID, err error) error {
 	what, remedy, hasRemedy := strings.Cut(render.ErrorText(err), "; ")
-	what += fmt.Sprint(" for job ", id)
+	if _, isSlurms := errors.AsType[slurm.Message](err); isSlurms {
+		what += fmt.Sprint(" for job ", id)
+	} else { // those words would not continue our own sentence
+		what += fmt.Sprintf(" (job %v)", id)
+	}
 	if hasRemedy {
 		what += "; " + remedy
 	}

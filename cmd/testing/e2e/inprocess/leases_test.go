@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -100,5 +101,28 @@ func TestLease_KeepsACommand(t *testing.T) {
 		hangUp()
 		time.Sleep(6 * time.Second)
 		require.Zero(t, a.running.Load())
+	})
+}
+
+func TestLease_CommandOutlastsTheLossOfAllDisks(t *testing.T) {
+	rebuilt := false
+	OneNode(t, func(cfg *node.Config) { cfg.AwaitRestore = rebuilt }, func(t *testing.T, c *Cluster) {
+		joinExecHost(t, c, "a", "resume")
+		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
+		ann := c.ClientAs(c.Identity("ann", Operator, ""), "laptop")
+		defer holdLease(t, ann)()
+		start := execOf("w", 0, "cat")
+		start.Lease = someLease
+		e := startExec(t, ann, start)
+		requireEcho(t, e, 1, nil)
+		file, server := saved(t, c), c.Leader()
+		c.Kill(server)
+		server.Wipe()
+		time.Sleep(time.Second) // a new cluster takes its first number from the clock
+		rebuilt = true
+		c.Start(server)
+		time.Sleep(20 * time.Second)
+		require.NoError(t, restore(Soon(t), c.Client(), file))
+		requireEcho(t, e, 2, nil)
 	})
 }
