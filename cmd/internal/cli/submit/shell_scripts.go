@@ -27,13 +27,18 @@ const onlyRank0 = `PATH=/usr/bin:/bin:$PATH
 `
 
 // leasedScript replaces placeholderScript in a job with a lease. It also opens the FIFO for
-// writing, so it never reads an end.
+// writing, so it reads no end until a shell has exited. It then awaits that end, since the rank's
+// exit would kill the shell's parent before that has passed on the exit code.
 const leasedScript = onlyRank0 + makeFIFO + `[ -p "$1" ] || { echo "cannot create $1"; exit 1; }
 exec <>"$1"
 while read -r line && [ "$line" != exited ]; do
 	parent=$line
 	trap 'kill -HUP "$parent" 2>/dev/null; sleep 1; exit 143' TERM
-done`
+done
+trap - TERM
+exec 3<"$1"
+exec <&3
+while read -r line; do :; done`
 
 // placeholderScript is the program of the ranks. If no shell comes, a background process opens and
 // closes the FIFO after 60 s, which ends the wait. The pauses of 1 s let a shell save its history,
