@@ -245,10 +245,15 @@ func (r *jobRow) runOf(w *musterv1.WorldView) *musterv1.LatestRun {
 func (r *jobRow) setWorld(w *musterv1.WorldView) {
 	r.spec = w.Spec
 	r.worlds = []*musterv1.WorldView{w}
-	hasHostsOfRun := r.job.GetLatestRun().GetHosts() != "" && !r.hasCutHosts() // also of ranks without orders
-	if !hasHostsOfRun {
-		r.setHosts(hostsOf(r.worlds))
+	hosts := hostsOf(r.worlds)
+	if list := r.job.GetLatestRun().GetHosts(); list != "" { // it also names the hosts of ranks without orders
+		placed, _ := slurm.ExpandHosts(list)
+		isComplete := len(placed) > 1 && len(placed) == int(r.job.LatestRun.HostCount)
+		if isComplete {
+			hosts = placed
+		}
 	}
+	r.setHosts(hosts)
 	if render.HasEnded(w) {
 		r.end = cmp.Or(r.end, timeOfMs(w.Condition.SinceUnixMs))
 	}
