@@ -102,7 +102,7 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 	if health == musterv1.Health_HEALTH_CONNECTION_FAILURE {
 		outcome = "could not be reached"
 	}
-	s.targetDone(w, rec.ref(), outcome)
+	s.targetLost(w, rec, outcome)
 	return []*record{rec}
 }
 

@@ -23,19 +23,20 @@ import (
 //
 //	the member                            what the operation does
 //	its program has ended                 nothing
+//	it may run unheard on a living host   sends the order to the host; see mayRunUnheard
 //	it has begun, and is not Alive        nothing, unless it was lost with its host and the world
 //	                                      ends: then its host is to stop it (see below)
 //	no host runs it, or it has joined     sends the order to the member
 //	its host has not accepted its start   cancels the start; see cancelUnstartedTarget
 //	its host runs it                      sends the order to the host
 //
-// In the second row the program may have outlived its agent. If the host is still lost, it gets no
+// In the third row the program may have outlived its agent. If the host is still lost, it gets no
 // order, and the target is done at once. The target only serves to store a late report of the end.
 //
 // A target is open until one of these events makes it done:
 //
 //	the member answers its order                applyStopResult
-//	the member exits, leaves or expires         targetDone
+//	the member exits, leaves or expires         targetDone; but see programLeft and targetLost
 //	its start was cancelled, and its host       markStopAccepted
 //	accepts the order to stop
 //	the host that must stop it is gone          stopThroughHost, hostTargetsDone
@@ -59,7 +60,8 @@ import (
 // stay open until its next agent reports them, or until 35 s.
 //
 // Scripts in testdata: stop.txt, stop_everything.txt, stop_during_move.txt, hosts_stop.txt,
-// hosts_stop_dead_agent.txt, hosts_stop_silent.txt and hosts_stop_unconfirmed.txt.
+// hosts_stop_dead_agent.txt, hosts_stop_silent.txt, hosts_stop_unconfirmed.txt and
+// hosts_stop_hung_member.txt.
 
 // applyStop stops worlds or the whole system. If a world is stopping already, the request can only
 // shorten its timeout.
@@ -329,6 +331,9 @@ func (s *State) targetWorker(op *stop, w *world, member *record) {
 	switch {
 	case member.assigned() == musterv1.Assignment_STATE_ENDED:
 		return
+	case s.mayRunUnheard(w, member):
+		i := s.addTarget(op, w, member)
+		s.stopThroughHost(op, w, i)
 	case hasBegun(member) && !member.isAlive():
 		// The target is done at once if the host is still lost. It lets the host report later how
 		// the program has ended.
@@ -346,6 +351,17 @@ func (s *State) targetWorker(op *stop, w *world, member *record) {
 		i := s.addTarget(op, w, member)
 		s.stopThroughHost(op, w, i)
 	}
+}
+
+// mayRunUnheard reports whether the program of a hosted rank has joined and was lost, while its host
+// lives and the rank may run again. Such a program may only hang. Unless its host ends it first,
+// the next attempt could start elsewhere beside it.
+func (s *State) mayRunUnheard(w *world, member *record) bool {
+	isSilent := member.programJoined && isLost(member) && member.assigned() != musterv1.Assignment_STATE_ENDED
+	if !isSilent || !s.follows(hostsStopSilentPrograms) {
+		return false
+	}
+	return s.mayRunAgain(w, w.rec.End) && s.hostRecord(s.hostOf(w, member.rank)).isAlive()
 }
 
 // notStarted is the outcome of a target whose host had not accepted the order to start it.
@@ -467,6 +483,18 @@ func (s *State) applyStopResult(r *musterv1.StopResult) {
 func (s *State) targetDone(w *world, member *musterv1.ProcRef, outcome string) {
 	if op, i := s.openTarget(w, member); op != nil {
 		s.finishTarget(op, w, i, outcome)
+	}
+}
+
+// targetLost finishes the target of a member that no longer responds, unless its host must stop it.
+func (s *State) targetLost(w *world, member *record, outcome string) {
+	op, i := s.openTarget(w, member.ref())
+	switch {
+	case op == nil:
+	case !s.mayRunUnheard(w, member):
+		s.finishTarget(op, w, i, outcome)
+	case op.targets[i].Via == nil:
+		s.stopThroughHost(op, w, i)
 	}
 }
 

@@ -60,6 +60,8 @@ const (
 	worldsHaveStopDeadlines = version6
 	// Before, a place could leave a living host that might still run its ranks.
 	placesAwaitTheirHost = version6
+	// Before, no stop waited for a program that had joined and gone silent, so it could run twice.
+	hostsStopSilentPrograms = version6
 	// Before, all ranks of a world with a fixed port were ordered at once, and could run twice.
 	fixedPortsAwaitMaster = version6
 	// Before, a role without an image started while its peers pulled theirs.
