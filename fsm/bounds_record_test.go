@@ -70,4 +70,10 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 
 	require.True(t, fits(w.Claim, 7*MaxClaimed), "a state with the largest claim must load")
 	require.LessOrEqual(t, proto.Size(&musterv1.Record{Body: &musterv1.Record_World{World: w}}), maxRecord)
+
+	// An elastic world has equal places, so its growth takes the space of the first ranks.
+	hosts := slices.Repeat([]uint32{host}, MaxClaimed)
+	w.FirstRanks = nil
+	w.Growth.Hosts, w.Growth.WithImage, w.Growth.WithoutImage = hosts, hosts[:MaxClaimed/2], hosts[MaxClaimed/2:]
+	require.LessOrEqual(t, proto.Size(&musterv1.Record{Body: &musterv1.Record_World{World: w}}), maxRecord)
 }

@@ -64,7 +64,7 @@ func (s *State) applyPrefetched(host uint32, result *musterv1.Confirm_Prefetched
 	with := withHostIf(result.HasImage, w.rec.Growth.WithImage, host)
 	without := withHostIf(!result.HasImage, w.rec.Growth.WithoutImage, host)
 	switch {
-	case max(len(with), len(without)) > MaxClaimed:
+	case len(with)+len(without) > MaxClaimed: // More would not fit into the world's record.
 		s.dropGrowth(w) // The scheduler begins anew.
 	case !slices.Equal(with, w.rec.Growth.WithImage) || !slices.Equal(without, w.rec.Growth.WithoutImage):
 		s.updateGrowth(w, func(g *musterv1.Growth) { g.WithImage, g.WithoutImage = with, without })
