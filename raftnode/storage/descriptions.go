@@ -142,7 +142,9 @@ func checkSnapshot(dir string, name raft.SnapshotMeta, pace Pace) error {
 	}
 	return readDirect(filepath.Join(dir, snapshotsDir, name.ID, stateFile), pace, func(r io.Reader) error {
 		sum := crc64.New(crc64.MakeTable(crc64.ECMA))
-		size, err := io.Copy(sum, bufio.NewReaderSize(r, int(min(d.Size, 1<<20))))
+		// The size may be damaged, and a tiny buffer would take a read from the disk for every few bytes.
+		buffer := min(max(d.Size, 64<<10), 1<<20)
+		size, err := io.Copy(sum, bufio.NewReaderSize(r, int(buffer)))
 		if err == nil && (size != d.Size || !bytes.Equal(sum.Sum(nil), d.CRC)) {
 			return errChecksum
 		}

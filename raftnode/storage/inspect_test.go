@@ -213,3 +213,30 @@ func TestOpen_NeedsNoSpaceForTheFirstRecord(t *testing.T) {
 	failAt(t, logEndFile, diskhook.BeforeRecord, new(true))
 	requireEnd(t, dir, Bolt, 200, false)
 }
+
+func TestRecover_RefusesAnInterruptedRewrite(t *testing.T) {
+	t.Parallel()
+	dir := usedDir(t, WAL)
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, rewriteDir, walFormer), 0o700))
+	require.NoError(t, os.Rename(filepath.Join(dir, walDir), filepath.Join(dir, rewriteDir, walDir)))
+	_, err := Recover(dir, nil, true)
+	require.ErrorContains(t, err, "start it once")
+	_, err = MigrateLog(t.Context(), dir, Bolt)
+	require.ErrorContains(t, err, "start it once")
+	_, _, err = Peek(dir, "n1", WAL)
+	require.ErrorContains(t, err, "start it once")
+	requireEnd(t, dir, WAL, 200, false)
+}
+
+func TestCheckSnapshot_ReadsLargeBlocksDespiteADamagedSize(t *testing.T) {
+	t.Parallel()
+	dir := usedDir(t, Bolt)
+	require.NoError(t, os.WriteFile(onlyFile(t, dir, "snapshots/*/state.bin"), make([]byte, 256<<10), 0o600))
+	reads := 0
+	err := checkSnapshot(dir, readSnapshots(dir)[0], func(int) error {
+		reads++
+		return nil
+	})
+	require.ErrorAs(t, err, new(*Damage))
+	require.Less(t, reads, 20)
+}

@@ -56,6 +56,9 @@ func openInspected(dir string) (*boltDB, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkExchange(dir); err != nil {
+		return nil, err
+	}
 	in, err := inspect(dir, id, "")
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 )
 
@@ -14,5 +15,5 @@ func Peek(dir, name string, kind LogKind) (id Identity, inUse bool, err error) {
 	if errors.Is(err, errHeld) {
 		return id, true, nil
 	}
-	return id, false, err
+	return id, false, cmp.Or(checkExchange(dir), err)
 }

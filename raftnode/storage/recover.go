@@ -44,6 +44,9 @@ func Recover(dir string, state Replayer, uncommitted bool) (Recovery, error) {
 		return Recovery{}, err
 	}
 	defer unlock()
+	if err := checkExchange(dir); err != nil {
+		return Recovery{}, err
+	}
 	inWAL, err := exists(filepath.Join(dir, walDir))
 	if err != nil {
 		return Recovery{}, err

@@ -168,6 +168,16 @@ func finishExchange(dir string) error {
 	return moveIfPresent(filepath.Join(dir, rewriteDir, walDir), filepath.Join(dir, walDir))
 }
 
+// checkExchange refuses a directory that needs finishExchange. It would look like one without a log.
+func checkExchange(dir string) error {
+	hasMadeWay, _ := exists(filepath.Join(dir, rewriteDir, walFormer)) // the caller meets any error again
+	isWaiting, _ := exists(filepath.Join(dir, rewriteDir, walDir))
+	if hasMadeWay && isWaiting {
+		return fmt.Errorf("cannot read the log in %s: the server stopped while it replaced its files; start it once, and stop it again", dir)
+	}
+	return nil
+}
+
 func removeRewriteDir(dir string) error {
 	if err := finishExchange(dir); err != nil {
 		return err

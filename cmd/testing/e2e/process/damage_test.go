@@ -1,6 +1,7 @@
 package process
 
 import (
+	"encoding/binary"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -18,13 +19,19 @@ func (c *Cluster) awaitAlarm(text string) {
 	c.Eventually("the alarm "+text, func() bool { return strings.Contains(fmt.Sprint(c.Status().GetAlarms()), text) })
 }
 
-// tearMetaPage makes the first meta page of a stopped server's raft.db invalid.
+// tearMetaPage damages the older meta page of a stopped server. Damage to the other one would bring
+// back a tree whose pages the next commit may have overwritten before the kill.
 func tearMetaPage(t *testing.T, s *Server) {
-	file, err := os.OpenFile(filepath.Join(s.Dir, "raft.db"), os.O_WRONLY, 0)
+	const transactionAt = 64
+	path := filepath.Join(s.Dir, "raft.db")
+	file, err := os.ReadFile(path)
 	require.NoError(t, err)
-	defer file.Close()
-	_, err = file.WriteAt([]byte("torn"), 40)
-	require.NoError(t, err)
+	older, newer := file, file[os.Getpagesize():]
+	if binary.NativeEndian.Uint64(older[transactionAt:]) > binary.NativeEndian.Uint64(newer[transactionAt:]) {
+		older = newer
+	}
+	copy(older[40:], "torn")
+	require.NoError(t, os.WriteFile(path, file, 0o600))
 }
 
 func TestAutoRepair_OnceADay(t *testing.T) {
@@ -90,12 +97,12 @@ func TestUpgrade_DoubtEndsAmongOldServers(t *testing.T) {
 	t.Parallel()
 	c := releasedCluster(t)
 	s := c.Servers[(slices.Index(c.Servers, c.Leader())+1)%len(c.Servers)]
-	for i, binary := range []string{Binary(t), oldRelease(t), Binary(t)} {
+	for i, program := range []string{Binary(t), oldRelease(t), Binary(t)} {
 		s.Kill()
 		if i == 0 {
 			tearMetaPage(t, s)
 		}
-		s.binary = binary
+		s.binary = program
 		s.Start()
 		c.succeeds("world", "create", fmt.Sprint("large", i), "--procs", "1", "--label", "large="+strings.Repeat("x", 3000))
 		c.succeeds("cluster", "upgrade-check", "--timeout", "1m")
