@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -168,8 +169,14 @@ func (m *Metrics) Limited(limit string) { m.limited.WithLabelValues(limit).Inc()
 func (m *Metrics) Broke(rules int) { m.broken.Add(float64(rules)) }
 
 // Handler serves all metrics in the format that the client accepts.
+//
+// It returns only when the metrics are gathered, even if the client has gone. Package promhttp would
+// go on gathering in the background, where the admission queue cannot bound that work.
 func (m *Metrics) Handler() http.Handler {
-	return promhttp.HandlerFor(prometheus.Gatherers{m.own, ofProcess()}, promhttp.HandlerOpts{
+	scrape := promhttp.HandlerFor(prometheus.Gatherers{m.own, ofProcess()}, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, Timeout: scrapeTimeout,
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		scrape.ServeHTTP(w, r.WithContext(context.WithoutCancel(r.Context())))
 	})
 }

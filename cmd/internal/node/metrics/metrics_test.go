@@ -1,11 +1,15 @@
 package metrics
 
 import (
+	"context"
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -173,4 +177,20 @@ func TestFreeSpace_ZeroIsAFullDisk(t *testing.T) {
 		freeSpace(&Sample{Log: raftnode.Stats{Space: space}}, func(value float64, _ ...string) { got = append(got, value) })
 		require.Equal(t, want, got)
 	}
+}
+
+// The admission queue frees its seat when the handler returns, so no work may go on after that.
+func TestHandler_FinishesTheScrapeOfAClientThatHasGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, hangUp := context.WithCancel(t.Context())
+		var isGathered atomic.Bool
+		m := New("v1", func() *Sample {
+			hangUp()
+			time.Sleep(time.Second)
+			isGathered.Store(true)
+			return &Sample{}
+		})
+		m.Handler().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/metrics", nil))
+		require.True(t, isGathered.Load())
+	})
 }
