@@ -156,8 +156,11 @@ func (a *allocation) takeLease() (err error) {
 		return err
 	}
 	s := a.submission
-	s.lease = &musterv1.CallerLease{Id: a.lease.ID(), PatienceNs: int64(a.immediate), UntilStarted: s.given.Has("no-shell")}
-	s.batch.Lease = hex.EncodeToString(a.lease.ID())
+	detaches := s.given.Has("no-shell")
+	s.lease = &musterv1.CallerLease{Id: a.lease.ID(), PatienceNs: int64(a.immediate), UntilStarted: detaches}
+	if !detaches { // Otherwise the lease ends with the start, so the first node must limit its own wait.
+		s.batch.Lease = hex.EncodeToString(a.lease.ID())
+	}
 	return nil
 }
 

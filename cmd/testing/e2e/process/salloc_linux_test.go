@@ -122,7 +122,7 @@ CANCELLED
 its caller has gone`},
 
 	"salloc locks its links against systemd-tmpfiles": {`
-salloc sh -c 'grep -c "FLOCK.* $PPID .*:$(stat -c %i ${PATH%%:*}/..) " /proc/locks'`, `1`},
+salloc sh -c 'flock --nonblock --conflict-exit-code 7 ${PATH%%:*}/.. true; echo $?'`, `7`},
 
 	"srun --test-only starts nothing": {`
 srun --test-only -J tested touch ran 2>&1; echo $?; id tested; ls`, `
