@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -16,9 +15,6 @@ import (
 // Answers about a batch job advise what sbatch takes: see form.BatchAdvice. The servers reword
 // them, so that the command line, the console and the SDKs agree. Views share messages with the
 // state, so a view with advice is replaced by a copy.
-
-// batchLabels are set by sbatch. A JobSummary has no other sign of a batch job.
-var batchLabels = []string{".title", ".x-cpus"}
 
 // adviseBatchJobs rewords each answer, on the node that has built it.
 func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
@@ -96,15 +92,19 @@ func advised[V proto.Message](s *Server, view V) V {
 	return view
 }
 
+// hasBatchLabels reports whether sbatch has set some labels. A JobSummary has no other sign of a
+// batch job.
+func hasBatchLabels(labels []*musterv1.Label) bool {
+	record := fsm.BatchRecordOf(labels, nil)
+	return record.Name != nil || record.Cpus != 0
+}
+
 func (s *Server) isOfBatchJob(view proto.Message) bool {
-	hasLabel := func(labels []*musterv1.Label) bool {
-		return slices.ContainsFunc(labels, func(l *musterv1.Label) bool { return slices.Contains(batchLabels, l.Key) })
-	}
 	switch v := view.(type) {
 	case *musterv1.JobSummary:
-		return hasLabel(v.GetLabels())
+		return hasBatchLabels(v.GetLabels())
 	case *musterv1.WorldView: // one from the history has no spec
-		return v.GetSpec().GetExec().GetSteps() || hasLabel(v.GetLabels())
+		return v.GetSpec().GetExec().GetSteps() || hasBatchLabels(v.GetLabels())
 	case *musterv1.JobView:
 		roles := v.GetSpec().GetRoles()
 		return len(roles) > 0 && roles[0].GetWorld().GetExec().GetSteps()
