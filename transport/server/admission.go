@@ -5,16 +5,19 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
 	healthgrpc "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system"
 	"muster/system/share"
+	"muster/transport/rpcstatus"
 	"muster/transport/server/internal/admit"
 )
 
@@ -106,14 +109,19 @@ func (s *Server) describeCall(ctx context.Context, req any, method string) admit
 	if r.Writes {
 		r.Overhead = writeOverhead
 	}
-	if kind == kindRead && readsOneJob(req) {
+	switch {
+	case kind != kindRead:
+	case slices.Contains(metadata.ValueFromIncomingContext(ctx, rpcstatus.PurposeKey), rpcstatus.PurposeCancel):
+		r.Method += " for a cancel"
+	case readsOneJob(req):
 		r.Method += " of one job"
 	}
 	return r
 }
 
 // readsOneJob selects reads that must not wait behind their own user's listings: a client makes
-// one before its first write, and a waiting srun must keep asking for its place.
+// one before its first write, a waiting srun must keep asking for its place, and the scancel of an
+// older release names no purpose.
 func readsOneJob(req any) bool {
 	switch q := req.(type) {
 	case *musterv1.ViewRequest:
@@ -122,6 +130,8 @@ func readsOneJob(req any) bool {
 		return len(q.Worlds) == 1
 	case *musterv1.JobsRequest:
 		return q.Job != ""
+	case *musterv1.ListJobsRequest:
+		return len(q.Generations) == 1
 	}
 	return false
 }

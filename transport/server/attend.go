@@ -2,14 +2,17 @@ package server
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/tap"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/form"
 	"muster/transport/rpcstatus"
+	"muster/transport/server/internal/admit"
 )
 
 // Attend holds the lease of a caller while the call lasts. The pings of gRPC find a dead one.
@@ -21,8 +24,7 @@ func (v *jobService) Attend(q *musterv1.AttendRequest, stream grpc.ServerStreami
 	ctx, end := context.WithCancelCause(stream.Context())
 	defer end(nil)
 	term := s.cfg.System.TermContext()
-	owner, hasLeases := "", false
-	_, err := s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { owner, hasLeases = r.Owner(), st.HasLeases() })
+	owner, hasLeases, err := s.readLeaseOwner(ctx, q)
 	if err != nil {
 		return s.execError(err)
 	}
@@ -44,6 +46,21 @@ func (v *jobService) Attend(q *musterv1.AttendRequest, stream grpc.ServerStreami
 	return err
 }
 
+// readLeaseOwner authorizes a call of Attend in its turn. A call that ends a lease returns at once,
+// so a script could flood the leader with those.
+func (s *Server) readLeaseOwner(ctx context.Context, q *musterv1.AttendRequest) (owner string, hasLeases bool, _ error) {
+	turn := admit.Request{
+		Key: s.flowOf(callerOf(ctx), "Attend"), Connection: connOf(ctx).Conn, Overhead: writeOverhead, Seatless: true, OfStream: true,
+	}
+	call, err := s.queue.Enter(ctx, turn)
+	if err != nil {
+		return "", false, context.Cause(ctx)
+	}
+	defer call.End(false)
+	_, err = s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { owner, hasLeases = r.Owner(), st.HasLeases() })
+	return owner, hasLeases, err
+}
+
 // hasLostCaller reports whether a command has a lease that has ended.
 func (s *Server) hasLostCaller(claim *musterv1.ExecClaim) bool {
 	if len(claim.GetLease()) == 0 {
@@ -56,8 +73,10 @@ func (s *Server) hasLostCaller(claim *musterv1.ExecClaim) bool {
 
 // refuseBeforeRestore makes the callers of a lost cluster try again. The new one does not know them
 // or their jobs yet, and they would take that for the end of their commands.
-func (s *Server) refuseBeforeRestore(method string) error {
-	outlastsCluster := method == musterv1grpc.JobService_Attend_FullMethodName || method == musterv1grpc.SystemService_Exec_FullMethodName
+func (s *Server) refuseBeforeRestore(call *tap.Info) error {
+	outlastsCluster := call.FullMethodName == musterv1grpc.JobService_Attend_FullMethodName ||
+		call.FullMethodName == musterv1grpc.SystemService_Exec_FullMethodName ||
+		slices.Contains(call.Header[rpcstatus.PurposeKey], rpcstatus.PurposeWait)
 	if outlastsCluster && s.cfg.AwaitsRestore != nil && s.cfg.AwaitsRestore() {
 		return rpcstatus.New(musterv1.Reason_REASON_RESTORING, "this new cluster is waiting for `muster state restore`; try again after that")
 	}

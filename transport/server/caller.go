@@ -48,7 +48,7 @@ func callerOf(ctx context.Context) *musterv1.Caller {
 
 // tap identifies a caller before its call has a stream, so the body of a stranger is never kept.
 func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
-	if err := s.refuseBeforeRestore(info.FullMethodName); err != nil {
+	if err := s.refuseBeforeRestore(info); err != nil {
 		return ctx, err
 	}
 	c := connOf(ctx)

@@ -21,7 +21,8 @@ import (
 const (
 	// Teams share so many sessions, and so many execs and transfers, on each node.
 	sharedSessions, sharedStreams = 1 << 20, 1 << 13
-	// All callers share so many watches and leases. They are apart, so that no flood refuses an exec.
+	// All callers share so many watches, and as many leases. They are apart, so that no flood of
+	// watches refuses an exec or ends a lease.
 	sharedWatches = 1 << 14
 	// maxOwnSessions is for a host or a pass. It needs a second session while the first has not ended
 	// yet.
@@ -56,7 +57,7 @@ func (o *openStream) isSession() bool {
 // openStreams are those of a node. Safe for concurrent use.
 type openStreams struct {
 	sessions, others share.Table
-	watches          share.Quota
+	watches, leases  share.Quota
 
 	mu     sync.Mutex
 	by     map[credential]map[*openStream]struct{}
@@ -104,11 +105,17 @@ func (s *Server) takeStream(o *openStream, rights fsm.Rights) (release func(), o
 	switch o.request.(type) {
 	case *musterv1.SessionRequest:
 		table, capacity = &s.streams.sessions, sharedSessions
-	case *musterv1.WatchRequest, *musterv1.AttendRequest, *healthgrpc.HealthCheckRequest:
-		watches, account := &s.streams.watches, s.flowOf(o.caller, "").Caller
-		return func() { watches.Release(rights, account, 1) }, watches.Take(rights, account, 1, sharedWatches)
+	case *musterv1.WatchRequest, *healthgrpc.HealthCheckRequest:
+		return s.takeOfAccount(&s.streams.watches, o, rights)
+	case *musterv1.AttendRequest:
+		return s.takeOfAccount(&s.streams.leases, o, rights)
 	}
 	return func() { table.Release(rights, 1) }, table.Take(rights, 1, capacity)
+}
+
+func (s *Server) takeOfAccount(quota *share.Quota, o *openStream, rights fsm.Rights) (release func(), ok bool) {
+	account := s.flowOf(o.caller, "").Caller
+	return func() { quota.Release(rights, account, 1) }, quota.Take(rights, account, 1, sharedWatches)
 }
 
 func (all *openStreams) add(key credential, o *openStream) (remove func()) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/slurm"
@@ -29,7 +30,7 @@ var errGone = errors.New("it was deleted, or a state without it was restored")
 
 // acquire waits for the nodes, and begins to hold them.
 func (a *allocation) acquire(ctx context.Context) error {
-	ctx, cancel := a.IfTimeoutGiven(ctx, a.cmd)
+	ctx, cancel := a.IfTimeoutGiven(base.ForWait(ctx), a.cmd)
 	defer cancel()
 	hasQueued := false
 	for began := time.Now(); ; pause(ctx, began) {

@@ -59,6 +59,7 @@ func runScancel(k *call) error {
 	if err != nil {
 		return err
 	}
+	k.cmd.SetContext(base.ForCancel(k.cmd.Context()))
 	err = k.WithClient(k.cmd, func(muster *client.Client) error {
 		c.cluster = muster.Cluster()
 		if c.signal == 0 {

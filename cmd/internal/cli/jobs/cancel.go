@@ -54,6 +54,7 @@ If a name is unknown or a pattern matches nothing, no job is stopped.`,
 			if err := f.parse(args); err != nil {
 				return err
 			}
+			f.cmd.SetContext(base.ForCancel(f.cmd.Context()))
 			return c.Connect(func(cluster *client.Cluster) error {
 				f.cluster = cluster
 				jobs, err := f.find(args)

@@ -140,7 +140,7 @@ func (s *shell) poll(ctx context.Context, done func(*musterv1.WorldView, *muster
 // it retries a failed start, as during an election, unless the refusal is REASON_FULL. If a failed
 // start has left a shell behind, that shell does no harm.
 func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *client.Exec, failure error) {
-	ctx, cancel := s.c.IfTimeoutGiven(ctx, s.cmd)
+	ctx, cancel := s.c.IfTimeoutGiven(base.ForWait(ctx), s.cmd)
 	defer cancel()
 	explain := s.explainer(ctx)
 	err := s.poll(ctx, func(world *musterv1.WorldView, rank *musterv1.ProcView) bool {

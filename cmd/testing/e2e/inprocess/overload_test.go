@@ -9,7 +9,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	healthgrpc "google.golang.org/grpc/health/grpc_health_v1"
 
+	"muster/cmd/internal/cli/base"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/raftnode/raftnodetest"
@@ -108,6 +110,71 @@ func TestOverload_OnlyTheFloodWaits(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOverload_CancelPassesItsCallersListings(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		api := musterv1grpc.NewJobServiceClient(c.Conn(c.Leader()))
+		slowServers(c)
+		ctx, stop := context.WithCancel(t.Context())
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		defer stop()
+		for range 400 {
+			callers.Go(func() {
+				for ctx.Err() == nil {
+					_, _ = api.ListJobs(ctx, &musterv1.ListJobsRequest{Mine: true})
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		timeOf := func(ctx context.Context, q *musterv1.ListJobsRequest) time.Duration {
+			began := time.Now()
+			_, err := api.ListJobs(ctx, q)
+			require.NoError(t, err)
+			return time.Since(began)
+		}
+		require.Greater(t, timeOf(Soon(t), &musterv1.ListJobsRequest{Mine: true}), 10*serverDelay)
+		require.Less(t, timeOf(base.ForCancel(Soon(t)), &musterv1.ListJobsRequest{Mine: true}), 10*serverDelay)
+		require.Less(t, timeOf(Soon(t), &musterv1.ListJobsRequest{Generations: []uint64{1}}), 10*serverDelay)
+	})
+}
+
+func TestOverload_WatchesLeaveRoomForLeases(t *testing.T) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
+		ann := c.Identity("ann", Operator, "vision")
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var refusal error
+		for refusal == nil {
+			health := healthgrpc.NewHealthClient(c.ConnAs(ann, c.Leader())) // counts as a watch, but has no frames
+			for i := 0; i < 2000 && refusal == nil; i++ {
+				watch, err := health.Watch(ctx, &healthgrpc.HealthCheckRequest{})
+				require.NoError(t, err)
+				_, refusal = watch.Recv()
+			}
+		}
+		require.Equal(t, musterv1.Reason_REASON_FULL, Reason(refusal))
+		done := &musterv1.AttendRequest{Lease: someLease, End: musterv1.AttendRequest_END_DONE}
+		require.NoError(t, c.ClientAs(ann, "laptop").Cluster().Attend(Soon(t), done, func() {}))
+	})
+}
+
+func TestOverload_EndsOfLeasesTakeTurns(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		cl := c.Client()
+		CreateWorld(t, cl, "w", 1)
+		slowServers(c)
+		var callers sync.WaitGroup
+		for range 200 {
+			callers.Go(func() {
+				done := &musterv1.AttendRequest{Lease: someLease, End: musterv1.AttendRequest_END_DONE}
+				assert.NoError(t, cl.Cluster().Attend(Soon(t), done, func() {}))
+			})
+		}
+		callers.Wait()
+		require.Greater(t, scrape(t, c, c.Leader())["muster_admission_wait_seconds_total"], 10.0)
+	})
 }
 
 func TestOverload_RefusedWritesAreNotApplied(t *testing.T) {

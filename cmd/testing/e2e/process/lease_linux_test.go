@@ -59,6 +59,44 @@ func TestAllocations_OutlastStoppedCallers(t *testing.T) {
 	finish()
 }
 
+func TestAllocations_WaitForTheRestoreOfALostCluster(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	pool := batchPoolOn(t, New(t, patientLease...), 1)
+	u := pool.user(t)
+	u.sh(allocationPrelude + `muster cordon ` + batchHostPrefix + `1
+{ srun echo ran; echo code $?; } >out 2>&1 &
+await queued out; muster state save last.state`)
+	pool.loseAll("--await-restore")
+	pool.WaitReady()
+	time.Sleep(5 * time.Second) // srun asks for its job each second, and nothing shows that it has
+	u.sh("muster state restore last.state --yes; muster uncordon " + batchHostPrefix + "1")
+	require.Contains(t, u.awaitText("out", "code"), "ran\ncode 0\n")
+}
+
+func TestAllocations_ObeyASignalDuringAnOutage(t *testing.T) {
+	need.Long(t, "test-long")
+	t.Parallel()
+	pool := batchPoolOn(t, OneServer(t, patientLease...), 1)
+	u := pool.user(t)
+	u.sh(allocationPrelude + `{ srun sh -c 'echo runs; exec sleep 600' & echo $! >pid; wait $!; echo code $?; } >out 2>&1 &
+await runs out; await . pid`)
+	pool.Servers[0].Kill()
+	u.sh("kill -TERM $(cat pid)")
+	require.NotContains(t, u.awaitText("out", "code"), "code 0")
+	pool.Servers[0].Start()
+}
+
+// Nobody comes to the first node of the second attempt, and no lease ends this job.
+func TestAllocations_WithoutAShellEndAfterARestart(t *testing.T) {
+	need.Long(t, "test-long")
+	t.Parallel()
+	u := batchPoolOn(t, OneServer(t, patientLease...), 1).user(t)
+	u.limit = 3 * time.Minute
+	require.Equal(t, "CANCELLED|0:0", u.sh(allocationPrelude+`
+salloc --no-shell -J held; muster world restart $(id held) --all >&2; ended held`))
+}
+
 func TestSrun_AvoidsAGPUThatIsOut(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
