@@ -163,9 +163,13 @@ type Predecessor struct {
 	// LastReportNs is the cluster time of its last report. If its agent runs and reaches the leader,
 	// it reports again by OverdueNs, which is within its lease.
 	LastReportNs, OverdueNs int64
-	// LatestNs is shortly before the end of that lease.
+	// LatestNs replaces OverdueNs if that agent must first find a new leader. The agents of a large
+	// pool spread their return, so it is later by returnPerHost for each host, but within the lease.
 	LatestNs int64
 }
+
+// returnPerHost is several times the measured time that a leader needs to take an agent back.
+const returnPerHost = second / 100
 
 // PredecessorOf returns nil if the join of a host has no Predecessor, or is a retry.
 func (s *State) PredecessorOf(j *musterv1.JoinRequest) *Predecessor {
@@ -175,8 +179,9 @@ func (s *State) PredecessorOf(j *musterv1.JoinRequest) *Predecessor {
 		return nil
 	}
 	lastNs, graceNs := s.lastReport.at(h.slot), s.core.Settings.GetGraceNs()
-	latestNs := lastNs + rec.timeouts.GetLeaseNs() - graceNs
-	overdueNs := min(lastNs+2*rec.timeouts.GetReportIntervalNs()+graceNs, latestNs)
+	beforeExpiryNs := lastNs + rec.timeouts.GetLeaseNs() - graceNs
+	overdueNs := min(lastNs+2*rec.timeouts.GetReportIntervalNs()+graceNs, beforeExpiryNs)
+	latestNs := min(overdueNs+int64(s.HostCount())*returnPerHost, beforeExpiryNs)
 	return &Predecessor{Proc: rec.ref(), Address: rec.address(), LastReportNs: lastNs, OverdueNs: overdueNs, LatestNs: latestNs}
 }
 

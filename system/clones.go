@@ -26,7 +26,7 @@ import (
 //	has no session, and is not expected back (expectsReturn)      its successor
 //
 // With the defaults, a clone is refused within seconds, and a machine that has lost power gets its
-// name back 6 s after its last report. A restarted agent does not wait.
+// name back 6 s after its last report, however long its lease is. A restarted agent does not wait.
 //
 // The leader remembers a clone for cloneMemory. Meanwhile it raises an alarm, and keeps the name
 // for the original's address, so that a clone that keeps trying cannot slip in during a reboot. A

@@ -1,11 +1,14 @@
 package inprocess
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/node"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -74,4 +77,34 @@ func TestClone_ASuccessorIsNone(t *testing.T) {
 		bootWithin(7*time.Second, "rebooted")
 		require.NotContains(t, alarmsOf(c.Leader()), "clone")
 	})
+}
+
+// After a power cut of all machines, the leader has never seen the earlier agent.
+func TestClone_RebootWithANewAddressWaitsForThePoolAndNotTheLease(t *testing.T) {
+	for _, pool := range []struct {
+		others int
+		wait   time.Duration
+	}{{0, 6 * time.Second}, {400, 10 * time.Second}} {
+		longLease := func(cfg *node.Config) {
+			cfg.Settings = fsm.DefaultSettings()
+			cfg.Settings.Timeouts.LeaseNs, cfg.Settings.Timeouts.DeliveryNs = int64(10*time.Minute), int64(10*time.Minute)
+		}
+		OneNode(t, longLease, func(t *testing.T, c *Cluster) {
+			before := c.ClientAt("before")
+			for i := range pool.others {
+				_, err := before.Join(Soon(t), NewAgent().Config(fmt.Sprint("other", i)))
+				require.NoError(t, err)
+			}
+			_, err := bootHost(t, before, "tcp:before")
+			require.NoError(t, err)
+			server := c.Leader()
+			c.Kill(server)
+			require.NoError(t, before.Close())
+			c.Start(server)
+			began := time.Now()
+			_, err = bootHost(t, c.ClientAt("after"), "tcp:after")
+			require.NoError(t, err)
+			require.InDelta(t, pool.wait.Seconds(), time.Since(began).Seconds(), 1.9)
+		})
+	}
 }
