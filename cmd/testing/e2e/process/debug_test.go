@@ -98,6 +98,7 @@ func (a debugArchive) requireComplete(t *testing.T, servers ...string) {
 func (c *Cluster) passOfAJob(t *testing.T) string {
 	agent, _ := startHost(t, c, "a")
 	c.joined(agent)
+	t.Cleanup(func() { agent.Stop() }) // a killed agent would leave its program
 	path := filepath.Join(t.TempDir(), "pass")
 	c.callerWith("KEY=xyzzy-secret", "OTHER=xyzzy-shell").must(t, "submit", "--private", "--name", "runs", "--secret-env", "KEY",
 		"--env", "A=xyzzy-env", "--", "sh", "-c", `printf %s "$MUSTER_TOKEN" >"$0"; echo xyzzy-output; exec sleep 600`, path, "xyzzy-argument")
