@@ -3,7 +3,8 @@ SHELL := bash
 .DEFAULT_GOAL := help
 
 # Tools, checks and tests are compiled like the binary, so that each package is compiled once. Only the race detector needs cgo.
-export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath
+# The binary is stripped, and stack traces and profiles need no DWARF. Without it, the compiler takes a sixth less time.
+export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false
 export CGO_ENABLED := 0
 
 # The duration of each fuzz test in "make fuzz".
@@ -107,7 +108,8 @@ GO_TEST := go test -vet=off
 # Muster has no unsafe pointers to check, and Raft's codec and the arithmetic of TLS share nothing. "make test-long" leaves none of these out.
 RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false
 # By default, the race detector sleeps for a second at the end of each process.
-TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO_TEST) $(RACE)
+# The flags of RACE replace those of GOFLAGS, so -dwarf=false is repeated.
+TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO_TEST) $(subst -d=checkptr=0,'-d=checkptr=0 -dwarf=false',$(RACE))
 
 # MUSTER_TEST_MACHINE changes with the user and the installed tools, and invalidates the cached results of tests that need tools.
 TEST_ENV = MUSTER_TEST_BINARY='$(CURDIR)/muster' \
