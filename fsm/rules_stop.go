@@ -353,9 +353,9 @@ func (s *State) targetWorker(op *stop, w *world, member *record) {
 	}
 }
 
-// mayRunUnheard reports whether the program of a hosted rank has joined and was lost, while its host
-// lives and the rank may run again. Such a program may only hang. Unless its host ends it first,
-// the next attempt could start elsewhere beside it.
+// mayRunUnheard reports whether the program of a hosted rank has joined and was lost, while its
+// host lives and the rank may run again. Such a program may only hang. Unless its host ends it
+// first, the next attempt could start elsewhere beside it.
 func (s *State) mayRunUnheard(w *world, member *record) bool {
 	isSilent := member.programJoined && isLost(member) && member.assigned() != musterv1.Assignment_STATE_ENDED
 	if !isSilent || !s.follows(hostsStopSilentPrograms) {

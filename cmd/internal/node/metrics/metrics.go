@@ -170,8 +170,8 @@ func (m *Metrics) Broke(rules int) { m.broken.Add(float64(rules)) }
 
 // Handler serves all metrics in the format that the client accepts.
 //
-// It returns only when the metrics are gathered, even if the client has gone. Package promhttp would
-// go on gathering in the background, where the admission queue cannot bound that work.
+// It returns only when the metrics are gathered, even if the client has gone. Package promhttp
+// would go on gathering in the background, where the admission queue cannot bound that work.
 func (m *Metrics) Handler() http.Handler {
 	scrape := promhttp.HandlerFor(prometheus.Gatherers{m.own, ofProcess()}, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, Timeout: scrapeTimeout,

@@ -87,7 +87,7 @@ await runs out; await . pid`)
 	pool.Servers[0].Start()
 }
 
-// Nobody comes to the first node of the second attempt, and no lease ends this job.
+// No caller comes to the first node of the second attempt, and no lease ends this job.
 func TestAllocations_WithoutAShellEndAfterARestart(t *testing.T) {
 	need.Long(t, "test-long")
 	t.Parallel()
