@@ -63,7 +63,8 @@ const maxDateDriftMs = 60_000
 // restore. formerMs is what the wall clock would show without the jump.
 func (s *State) keepUsageDates(formerMs int64) {
 	presentMs := s.core.WallMs
-	jumpMs := max(presentMs-formerMs, formerMs-presentMs)
+	formerMs = dateOfUsage(formerMs) // A state file may have any wall clock.
+	jumpMs := max(dateOfUsage(presentMs)-formerMs, formerMs-dateOfUsage(presentMs))
 	if !s.follows(usageKeepsItsDates) || jumpMs <= maxDateDriftMs {
 		return
 	}
@@ -79,6 +80,9 @@ func (s *State) keepUsageDates(formerMs int64) {
 	}
 	s.core.WallMs = presentMs
 }
+
+// dateOfUsage returns the nearest wall clock for which usage can be recorded.
+func dateOfUsage(wallMs int64) int64 { return min(max(wallMs, 0), maxUsageUnixMs) }
 
 // unchargedUsage yields the usage of a world since its last charge, one record for each day, the
 // latest first. The cluster clock gives the length of that time, and the wall clock dates its end.
