@@ -354,7 +354,7 @@ func (s *State) targetWorker(op *stop, w *world, member *record) {
 }
 
 // mayRunUnheard reports whether the program of a hosted rank has joined and was lost, while its
-// host lives and the rank may run again. Such a program may only hang. Unless its host ends it
+// host lives and the rank may run again. The program may still be running. Unless its host ends it
 // first, the next attempt could start elsewhere beside it.
 func (s *State) mayRunUnheard(w *world, member *record) bool {
 	isSilent := member.programJoined && isLost(member) && member.assigned() != musterv1.Assignment_STATE_ENDED

@@ -168,7 +168,7 @@ func finishExchange(dir string) error {
 	return moveIfPresent(filepath.Join(dir, rewriteDir, walDir), filepath.Join(dir, walDir))
 }
 
-// checkExchange refuses a directory that needs finishExchange. It seems to have no log.
+// checkExchange refuses a directory whose new WAL is not in place, as readers would miss the log.
 func checkExchange(dir string) error {
 	hasMadeWay, _ := exists(filepath.Join(dir, rewriteDir, walFormer)) // the caller meets any error again
 	isWaiting, _ := exists(filepath.Join(dir, rewriteDir, walDir))
