@@ -24,7 +24,10 @@ type crashingAgent struct {
 
 func (a crashingAgent) Err() error { return io.ErrUnexpectedEOF }
 
-func (a crashingAgent) Reopen(context.Context) (Tunnel, error) {
+func (a crashingAgent) Reopen(ctx context.Context) (Tunnel, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	caller, left := net.Pipe()
 	right, head := net.Pipe()
 	a.Conn = caller
