@@ -115,7 +115,14 @@ class GPU(Message):
     driver: b.int
     split: b.bool
     memory: GPUMemory
-    def __init__(_self, *, device: b.str | None = ..., uuid: b.str | None = ..., pci_address: b.str | None = ..., model: b.str | None = ..., outsider: b.str | None = ..., avoided: b.bool | None = ..., driver: b.int | None = ..., split: b.bool | None = ..., memory: GPUMemory | None = ...) -> None: ...
+    locality: GPULocality
+    def __init__(_self, *, device: b.str | None = ..., uuid: b.str | None = ..., pci_address: b.str | None = ..., model: b.str | None = ..., outsider: b.str | None = ..., avoided: b.bool | None = ..., driver: b.int | None = ..., split: b.bool | None = ..., memory: GPUMemory | None = ..., locality: GPULocality | None = ...) -> None: ...
+
+class GPULocality(Message):
+    socket: b.int
+    numa_node: b.int
+    pcie_path: b.str
+    def __init__(_self, *, socket: b.int | None = ..., numa_node: b.int | None = ..., pcie_path: b.str | None = ...) -> None: ...
 
 class GPUMemory(Message):
     faults: b.int
@@ -487,7 +494,8 @@ class WorldSpec(Message):
     error_file: b.str
     requeue: b.bool
     lease: CallerLease
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ..., private: b.bool | None = ..., whole_hosts: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ..., avoid_hosts: t.Iterable[b.str] | None = ..., error_file: b.str | None = ..., requeue: b.bool | None = ..., lease: CallerLease | None = ...) -> None: ...
+    mail: Mail
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ..., private: b.bool | None = ..., whole_hosts: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ..., avoid_hosts: t.Iterable[b.str] | None = ..., error_file: b.str | None = ..., requeue: b.bool | None = ..., lease: CallerLease | None = ..., mail: Mail | None = ...) -> None: ...
 
 class CallerLease(Message):
     id: b.bytes
@@ -532,7 +540,22 @@ class Resources(Message):
     milli_cpus: b.int
     memory_bytes: b.int
     max_processes: b.int
-    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., max_processes: b.int | None = ...) -> None: ...
+    has_default_cpus: b.bool
+    has_default_memory: b.bool
+    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., max_processes: b.int | None = ..., has_default_cpus: b.bool | None = ..., has_default_memory: b.bool | None = ...) -> None: ...
+
+class Mail(Message):
+    Occasion: _Enum
+    OCCASION_UNSPECIFIED: b.int
+    OCCASION_BEGIN: b.int
+    OCCASION_END: b.int
+    OCCASION_FAIL: b.int
+    OCCASION_HANG: b.int
+    OCCASION_REQUEUE: b.int
+    OCCASION_TIME_LIMIT: b.int
+    occasions: t.MutableSequence[b.int]
+    to: t.MutableSequence[b.str]
+    def __init__(_self, *, occasions: t.Iterable[b.int] | None = ..., to: t.Iterable[b.str] | None = ...) -> None: ...
 
 class TimeWarning(Message):
     signal: b.int
@@ -1168,7 +1191,8 @@ class WhoAmIResponse(Message):
     may_change_cluster: b.bool
     owner: b.str
     may_create_worlds: b.bool
-    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ..., may_change_worlds: b.bool | None = ..., may_read_output: b.bool | None = ..., may_schedule_hosts: b.bool | None = ..., may_change_cluster: b.bool | None = ..., owner: b.str | None = ..., may_create_worlds: b.bool | None = ...) -> None: ...
+    mail_domains: t.MutableSequence[b.str]
+    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ..., may_change_worlds: b.bool | None = ..., may_read_output: b.bool | None = ..., may_schedule_hosts: b.bool | None = ..., may_change_cluster: b.bool | None = ..., owner: b.str | None = ..., may_create_worlds: b.bool | None = ..., mail_domains: t.Iterable[b.str] | None = ...) -> None: ...
 
 class SecureRequest(Request[SecureResponse]):
     anyway: b.bool
@@ -2203,7 +2227,9 @@ class Scheduling(Message):
     grace_ns: b.int
     drain_by_ns: b.int
     drain_grace_ns: b.int
-    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ..., drain_by_ns: b.int | None = ..., drain_grace_ns: b.int | None = ...) -> None: ...
+    backfill: b.bool
+    is_out_of_service: b.bool
+    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ..., drain_by_ns: b.int | None = ..., drain_grace_ns: b.int | None = ..., backfill: b.bool | None = ..., is_out_of_service: b.bool | None = ...) -> None: ...
 
 class HostRecord(Message):
     number: b.int
@@ -2303,7 +2329,8 @@ class HostView(Message):
     drain_in_ns: b.int
     slow_jobs: b.int
     program_failures: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ...) -> None: ...
+    measured_memory_bytes: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ..., measured_memory_bytes: b.int | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -2321,7 +2348,8 @@ class ScheduleHostRequest(Request[ScheduleHostResponse]):
     proc_timeout_ns: b.int
     gpus: t.MutableSequence[b.str]
     by_ns: b.int
-    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ..., by_ns: b.int | None = ...) -> None: ...
+    backfill: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ..., by_ns: b.int | None = ..., backfill: b.bool | None = ...) -> None: ...
 
 class ScheduleHostResponse(Message):
     scheduling: Scheduling
@@ -2830,7 +2858,10 @@ class TeamLimits(Message):
     max_gpus_per_user: b.int
     max_slots_per_user: b.int
     stop_idle_after_ns: b.int
-    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ..., stop_idle_after_ns: b.int | None = ...) -> None: ...
+    default_milli_cpus_per_gpu: b.int
+    default_memory_bytes_per_gpu: b.int
+    default_memory_bytes_per_cpu: b.int
+    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ..., stop_idle_after_ns: b.int | None = ..., default_milli_cpus_per_gpu: b.int | None = ..., default_memory_bytes_per_gpu: b.int | None = ..., default_memory_bytes_per_cpu: b.int | None = ...) -> None: ...
 
 class TeamRecord(Message):
     team: b.str
@@ -2949,7 +2980,8 @@ class UsageRequest(Request[UsageResponse]):
     since_unix_ms: b.int
     team: b.str
     stale: b.bool
-    def __init__(_self, *, since_unix_ms: b.int | None = ..., team: b.str | None = ..., stale: b.bool | None = ...) -> None: ...
+    until_unix_ms: b.int
+    def __init__(_self, *, since_unix_ms: b.int | None = ..., team: b.str | None = ..., stale: b.bool | None = ..., until_unix_ms: b.int | None = ...) -> None: ...
 
 class UsageResponse(Message):
     totals: t.MutableSequence[Usage]

@@ -1415,8 +1415,10 @@ type WhoAmIResponse struct {
 	Owner string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Whether it may create worlds, and change its own.
 	MayCreateWorlds bool `protobuf:"varint,261,opt,name=may_create_worlds,json=mayCreateWorlds,proto3" json:"may_create_worlds,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The domains to which this server sends the mail of jobs; empty if it sends no mail.
+	MailDomains   []string `protobuf:"bytes,600,rep,name=mail_domains,json=mailDomains,proto3" json:"mail_domains,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WhoAmIResponse) Reset() {
@@ -1510,6 +1512,13 @@ func (x *WhoAmIResponse) GetMayCreateWorlds() bool {
 		return x.MayCreateWorlds
 	}
 	return false
+}
+
+func (x *WhoAmIResponse) GetMailDomains() []string {
+	if x != nil {
+		return x.MailDomains
+	}
+	return nil
 }
 
 // SecureRequest ends plain connections. A retry changes nothing.
@@ -2197,7 +2206,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\tR\x05nodes\x12 \n" +
 	"\vunconfirmed\x18\x04 \x03(\tR\vunconfirmed\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\"\x0f\n" +
-	"\rWhoAmIRequest\"\xde\x02\n" +
+	"\rWhoAmIRequest\"\x82\x03\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x05grant\x18\x02 \x01(\v2\x10.muster.v1.GrantR\x05grant\x12\x1c\n" +
@@ -2207,7 +2216,8 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x12may_schedule_hosts\x18\x06 \x01(\bR\x10mayScheduleHosts\x12,\n" +
 	"\x12may_change_cluster\x18\a \x01(\bR\x10mayChangeCluster\x12\x15\n" +
 	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\x12+\n" +
-	"\x11may_create_worlds\x18\x85\x02 \x01(\bR\x0fmayCreateWorlds\"9\n" +
+	"\x11may_create_worlds\x18\x85\x02 \x01(\bR\x0fmayCreateWorlds\x12\"\n" +
+	"\fmail_domains\x18\xd8\x04 \x03(\tR\vmailDomains\"9\n" +
 	"\rSecureRequest\x12\x16\n" +
 	"\x06anyway\x18\x01 \x01(\bR\x06anyway\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\"A\n" +

@@ -1881,7 +1881,9 @@ type Notified struct {
 	// Number of events that the receiver has not got, or not whole.
 	Lost uint64 `protobuf:"varint,241,opt,name=lost,proto3" json:"lost,omitempty"`
 	// Why it has not got them.
-	Cause         string `protobuf:"bytes,242,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause string `protobuf:"bytes,242,opt,name=cause,proto3" json:"cause,omitempty"`
+	// This concerns the Outbox of the world or job. The position is an Outbox.Item.number.
+	Mail          bool `protobuf:"varint,600,opt,name=mail,proto3" json:"mail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1949,6 +1951,13 @@ func (x *Notified) GetCause() string {
 		return x.Cause
 	}
 	return ""
+}
+
+func (x *Notified) GetMail() bool {
+	if x != nil {
+		return x.Mail
+	}
+	return false
 }
 
 // BrakeChange reports how many agents are silent when that may change the mass-expiry brake. It is
@@ -2814,7 +2823,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06orders\x18\x01 \x03(\v2\x17.muster.v1.OverdueOrderR\x06orders\"L\n" +
 	"\fOverdueOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
-	"\x05order\x18\x02 \x01(\x04R\x05order\"\x8d\x01\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\"\xa2\x01\n" +
 	"\bNotified\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2822,7 +2831,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x19\n" +
 	"\askipped\x18\xf0\x01 \x01(\bR\askipped\x12\x13\n" +
 	"\x04lost\x18\xf1\x01 \x01(\x04R\x04lost\x12\x15\n" +
-	"\x05cause\x18\xf2\x01 \x01(\tR\x05cause\"e\n" +
+	"\x05cause\x18\xf2\x01 \x01(\tR\x05cause\x12\x13\n" +
+	"\x04mail\x18\xd8\x04 \x01(\bR\x04mail\"e\n" +
 	"\vBrakeChange\x12&\n" +
 	"\x02to\x18\x01 \x01(\x0e2\x16.muster.v1.Brake.StateR\x02to\x12\x16\n" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +

@@ -173,7 +173,7 @@ func (x GPUNews_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GPUNews_Kind.Descriptor instead.
 func (GPUNews_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{2, 0}
+	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{3, 0}
 }
 
 // GPU is a device as its agent sees it. Each text has at most 64 bytes.
@@ -196,7 +196,9 @@ type GPU struct {
 	// MIG has split it into instances, but the host offers it as one device.
 	Split bool `protobuf:"varint,401,opt,name=split,proto3" json:"split,omitempty"`
 	// Reports only: what the host remembers of its faults; absent if it has had none.
-	Memory        *GPUMemory `protobuf:"bytes,402,opt,name=memory,proto3" json:"memory,omitempty"`
+	Memory *GPUMemory `protobuf:"bytes,402,opt,name=memory,proto3" json:"memory,omitempty"`
+	// Its position in the machine; absent if unknown. SDKs leave it out under older rules.
+	Locality      *GPULocality `protobuf:"bytes,600,opt,name=locality,proto3" json:"locality,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -294,6 +296,78 @@ func (x *GPU) GetMemory() *GPUMemory {
 	return nil
 }
 
+func (x *GPU) GetLocality() *GPULocality {
+	if x != nil {
+		return x.Locality
+	}
+	return nil
+}
+
+// GPULocality is the position of a GPU in its machine, from the widest group to the narrowest.
+type GPULocality struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The CPU socket of its NUMA node; absent if unknown.
+	Socket *uint32 `protobuf:"varint,1,opt,name=socket,proto3,oneof" json:"socket,omitempty"`
+	// The nearest NUMA node that has CPUs; absent if unknown.
+	NumaNode *uint32 `protobuf:"varint,2,opt,name=numa_node,json=numaNode,proto3,oneof" json:"numa_node,omitempty"`
+	// The PCI domain, and the bus of each bridge above the GPU from the root down, such as
+	// "0000/15/16/17"; at most 64 bytes. GPUs are the closer, the more leading parts they share.
+	PciePath      string `protobuf:"bytes,3,opt,name=pcie_path,json=pciePath,proto3" json:"pcie_path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPULocality) Reset() {
+	*x = GPULocality{}
+	mi := &file_muster_v1_gpu_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPULocality) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPULocality) ProtoMessage() {}
+
+func (x *GPULocality) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_gpu_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPULocality.ProtoReflect.Descriptor instead.
+func (*GPULocality) Descriptor() ([]byte, []int) {
+	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *GPULocality) GetSocket() uint32 {
+	if x != nil && x.Socket != nil {
+		return *x.Socket
+	}
+	return 0
+}
+
+func (x *GPULocality) GetNumaNode() uint32 {
+	if x != nil && x.NumaNode != nil {
+		return *x.NumaNode
+	}
+	return 0
+}
+
+func (x *GPULocality) GetPciePath() string {
+	if x != nil {
+		return x.PciePath
+	}
+	return ""
+}
+
 // GPUMemory is a host's copy of the cluster's verdict on a GPU. A cluster adopts it if its own
 // verdict is older, as after a restore. The fields are those of GPUState.
 type GPUMemory struct {
@@ -314,7 +388,7 @@ type GPUMemory struct {
 
 func (x *GPUMemory) Reset() {
 	*x = GPUMemory{}
-	mi := &file_muster_v1_gpu_proto_msgTypes[1]
+	mi := &file_muster_v1_gpu_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -326,7 +400,7 @@ func (x *GPUMemory) String() string {
 func (*GPUMemory) ProtoMessage() {}
 
 func (x *GPUMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_gpu_proto_msgTypes[1]
+	mi := &file_muster_v1_gpu_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -339,7 +413,7 @@ func (x *GPUMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUMemory.ProtoReflect.Descriptor instead.
 func (*GPUMemory) Descriptor() ([]byte, []int) {
-	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{1}
+	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GPUMemory) GetFaults() uint32 {
@@ -398,7 +472,7 @@ type GPUNews struct {
 
 func (x *GPUNews) Reset() {
 	*x = GPUNews{}
-	mi := &file_muster_v1_gpu_proto_msgTypes[2]
+	mi := &file_muster_v1_gpu_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +484,7 @@ func (x *GPUNews) String() string {
 func (*GPUNews) ProtoMessage() {}
 
 func (x *GPUNews) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_gpu_proto_msgTypes[2]
+	mi := &file_muster_v1_gpu_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +497,7 @@ func (x *GPUNews) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUNews.ProtoReflect.Descriptor instead.
 func (*GPUNews) Descriptor() ([]byte, []int) {
-	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GPUNews) GetDevice() string {
@@ -489,7 +563,7 @@ type GPUFault struct {
 
 func (x *GPUFault) Reset() {
 	*x = GPUFault{}
-	mi := &file_muster_v1_gpu_proto_msgTypes[3]
+	mi := &file_muster_v1_gpu_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -501,7 +575,7 @@ func (x *GPUFault) String() string {
 func (*GPUFault) ProtoMessage() {}
 
 func (x *GPUFault) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_gpu_proto_msgTypes[3]
+	mi := &file_muster_v1_gpu_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -514,7 +588,7 @@ func (x *GPUFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUFault.ProtoReflect.Descriptor instead.
 func (*GPUFault) Descriptor() ([]byte, []int) {
-	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_gpu_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GPUFault) GetHost() string {
@@ -563,7 +637,7 @@ var File_muster_v1_gpu_proto protoreflect.FileDescriptor
 
 const file_muster_v1_gpu_proto_rawDesc = "" +
 	"\n" +
-	"\x13muster/v1/gpu.proto\x12\tmuster.v1\"\xfa\x02\n" +
+	"\x13muster/v1/gpu.proto\x12\tmuster.v1\"\xaf\x03\n" +
 	"\x03GPU\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\tR\x06device\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x1f\n" +
@@ -574,12 +648,20 @@ const file_muster_v1_gpu_proto_rawDesc = "" +
 	"\aavoided\x18\x06 \x01(\bR\aavoided\x12.\n" +
 	"\x06driver\x18\x90\x03 \x01(\x0e2\x15.muster.v1.GPU.DriverR\x06driver\x12\x15\n" +
 	"\x05split\x18\x91\x03 \x01(\bR\x05split\x12-\n" +
-	"\x06memory\x18\x92\x03 \x01(\v2\x14.muster.v1.GPUMemoryR\x06memory\"d\n" +
+	"\x06memory\x18\x92\x03 \x01(\v2\x14.muster.v1.GPUMemoryR\x06memory\x123\n" +
+	"\blocality\x18\xd8\x04 \x01(\v2\x16.muster.v1.GPULocalityR\blocality\"d\n" +
 	"\x06Driver\x12\x16\n" +
 	"\x12DRIVER_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eDRIVER_MISSING\x10\x01\x12\x15\n" +
 	"\x11DRIVER_MISMATCHED\x10\x02\x12\x17\n" +
-	"\x13DRIVER_NEEDS_REBOOT\x10\x03\"\xa6\x01\n" +
+	"\x13DRIVER_NEEDS_REBOOT\x10\x03\"\x82\x01\n" +
+	"\vGPULocality\x12\x1b\n" +
+	"\x06socket\x18\x01 \x01(\rH\x00R\x06socket\x88\x01\x01\x12 \n" +
+	"\tnuma_node\x18\x02 \x01(\rH\x01R\bnumaNode\x88\x01\x01\x12\x1b\n" +
+	"\tpcie_path\x18\x03 \x01(\tR\bpciePathB\t\n" +
+	"\a_socketB\f\n" +
+	"\n" +
+	"_numa_node\"\xa6\x01\n" +
 	"\tGPUMemory\x12\x16\n" +
 	"\x06faults\x18\x01 \x01(\rR\x06faults\x12%\n" +
 	"\x03out\x18\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03out\x12\x12\n" +
@@ -631,26 +713,28 @@ func file_muster_v1_gpu_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_gpu_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_gpu_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_muster_v1_gpu_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_muster_v1_gpu_proto_goTypes = []any{
-	(GPU_Driver)(0),   // 0: muster.v1.GPU.Driver
-	(GPUNews_Kind)(0), // 1: muster.v1.GPUNews.Kind
-	(*GPU)(nil),       // 2: muster.v1.GPU
-	(*GPUMemory)(nil), // 3: muster.v1.GPUMemory
-	(*GPUNews)(nil),   // 4: muster.v1.GPUNews
-	(*GPUFault)(nil),  // 5: muster.v1.GPUFault
+	(GPU_Driver)(0),     // 0: muster.v1.GPU.Driver
+	(GPUNews_Kind)(0),   // 1: muster.v1.GPUNews.Kind
+	(*GPU)(nil),         // 2: muster.v1.GPU
+	(*GPULocality)(nil), // 3: muster.v1.GPULocality
+	(*GPUMemory)(nil),   // 4: muster.v1.GPUMemory
+	(*GPUNews)(nil),     // 5: muster.v1.GPUNews
+	(*GPUFault)(nil),    // 6: muster.v1.GPUFault
 }
 var file_muster_v1_gpu_proto_depIdxs = []int32{
 	0, // 0: muster.v1.GPU.driver:type_name -> muster.v1.GPU.Driver
-	3, // 1: muster.v1.GPU.memory:type_name -> muster.v1.GPUMemory
-	5, // 2: muster.v1.GPUMemory.out:type_name -> muster.v1.GPUFault
-	1, // 3: muster.v1.GPUNews.kind:type_name -> muster.v1.GPUNews.Kind
-	1, // 4: muster.v1.GPUFault.kind:type_name -> muster.v1.GPUNews.Kind
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	4, // 1: muster.v1.GPU.memory:type_name -> muster.v1.GPUMemory
+	3, // 2: muster.v1.GPU.locality:type_name -> muster.v1.GPULocality
+	6, // 3: muster.v1.GPUMemory.out:type_name -> muster.v1.GPUFault
+	1, // 4: muster.v1.GPUNews.kind:type_name -> muster.v1.GPUNews.Kind
+	1, // 5: muster.v1.GPUFault.kind:type_name -> muster.v1.GPUNews.Kind
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_gpu_proto_init() }
@@ -658,13 +742,14 @@ func file_muster_v1_gpu_proto_init() {
 	if File_muster_v1_gpu_proto != nil {
 		return
 	}
+	file_muster_v1_gpu_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_gpu_proto_rawDesc), len(file_muster_v1_gpu_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

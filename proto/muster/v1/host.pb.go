@@ -242,9 +242,13 @@ type Scheduling struct {
 	// With STATE_CORDONED: when a planned drain begins, in nanoseconds after since_ns; 0 = never.
 	DrainByNs int64 `protobuf:"varint,352,opt,name=drain_by_ns,json=drainByNs,proto3" json:"drain_by_ns,omitempty"`
 	// ScheduleHostRequest.proc_timeout_ns of that drain.
-	DrainGraceNs  int64 `protobuf:"varint,353,opt,name=drain_grace_ns,json=drainGraceNs,proto3" json:"drain_grace_ns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DrainGraceNs int64 `protobuf:"varint,353,opt,name=drain_grace_ns,json=drainGraceNs,proto3" json:"drain_grace_ns,omitempty"`
+	// With drain_by_ns: the host still takes worlds whose time limit and grace end before the drain.
+	Backfill bool `protobuf:"varint,600,opt,name=backfill,proto3" json:"backfill,omitempty"`
+	// With drain_by_ns: the host is cordoned for another reason too, so it gets no backfill.
+	IsOutOfService bool `protobuf:"varint,601,opt,name=is_out_of_service,json=isOutOfService,proto3" json:"is_out_of_service,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Scheduling) Reset() {
@@ -338,6 +342,20 @@ func (x *Scheduling) GetDrainGraceNs() int64 {
 		return x.DrainGraceNs
 	}
 	return 0
+}
+
+func (x *Scheduling) GetBackfill() bool {
+	if x != nil {
+		return x.Backfill
+	}
+	return false
+}
+
+func (x *Scheduling) GetIsOutOfService() bool {
+	if x != nil {
+		return x.IsOutOfService
+	}
+	return false
 }
 
 // HostRecord has what a host's ProcRecord has no field for.
@@ -1086,8 +1104,10 @@ type HostView struct {
 	SlowJobs uint32 `protobuf:"varint,450,opt,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
 	// Number of `failures` for which a program is blamed, and not the host.
 	ProgramFailures uint32 `protobuf:"varint,530,opt,name=program_failures,json=programFailures,proto3" json:"program_failures,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Bytes of memory that its ranks really use. Only the leader has it, while the host is connected.
+	MeasuredMemoryBytes uint64 `protobuf:"varint,600,opt,name=measured_memory_bytes,json=measuredMemoryBytes,proto3" json:"measured_memory_bytes,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *HostView) Reset() {
@@ -1316,6 +1336,13 @@ func (x *HostView) GetProgramFailures() uint32 {
 	return 0
 }
 
+func (x *HostView) GetMeasuredMemoryBytes() uint64 {
+	if x != nil {
+		return x.MeasuredMemoryBytes
+	}
+	return 0
+}
+
 // HostedPlace is a place of a world that a host has.
 type HostedPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1415,7 +1442,9 @@ type ScheduleHostRequest struct {
 	Gpus []string `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
 	// With STATE_DRAINING: cordon the host now, and drain it after so many nanoseconds. Until then,
 	// worlds with a restart policy move at the end of a save. Another state withdraws the plan.
-	ByNs          int64 `protobuf:"varint,352,opt,name=by_ns,json=byNs,proto3" json:"by_ns,omitempty"`
+	ByNs int64 `protobuf:"varint,352,opt,name=by_ns,json=byNs,proto3" json:"by_ns,omitempty"`
+	// With by_ns: see Scheduling.backfill. It does not open a host that was cordoned before.
+	Backfill      bool `protobuf:"varint,600,opt,name=backfill,proto3" json:"backfill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1497,6 +1526,13 @@ func (x *ScheduleHostRequest) GetByNs() int64 {
 		return x.ByNs
 	}
 	return 0
+}
+
+func (x *ScheduleHostRequest) GetBackfill() bool {
+	if x != nil {
+		return x.Backfill
+	}
+	return false
 }
 
 // ScheduleHostResponse reports what was done.
@@ -1672,7 +1708,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\xfd\x02\n" +
+	"generation\"\xc6\x03\n" +
 	"\n" +
 	"Scheduling\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
@@ -1683,7 +1719,9 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\ffor_failures\x18\x06 \x01(\bR\vforFailures\x12\x1a\n" +
 	"\bgrace_ns\x18\xf2\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
 	"\vdrain_by_ns\x18\xe0\x02 \x01(\x03R\tdrainByNs\x12%\n" +
-	"\x0edrain_grace_ns\x18\xe1\x02 \x01(\x03R\fdrainGraceNs\"F\n" +
+	"\x0edrain_grace_ns\x18\xe1\x02 \x01(\x03R\fdrainGraceNs\x12\x1b\n" +
+	"\bbackfill\x18\xd8\x04 \x01(\bR\bbackfill\x12*\n" +
+	"\x11is_out_of_service\x18\xd9\x04 \x01(\bR\x0eisOutOfService\"F\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
@@ -1755,7 +1793,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\x87\b\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xbc\b\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1789,14 +1827,15 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\x12\x1f\n" +
 	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\x12\x1c\n" +
 	"\tslow_jobs\x18\xc2\x03 \x01(\rR\bslowJobs\x12*\n" +
-	"\x10program_failures\x18\x92\x04 \x01(\rR\x0fprogramFailures\"\x89\x01\n" +
+	"\x10program_failures\x18\x92\x04 \x01(\rR\x0fprogramFailures\x123\n" +
+	"\x15measured_memory_bytes\x18\xd8\x04 \x01(\x04R\x13measuredMemoryBytes\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x02 \x01(\rR\tfirstRank\x12\x14\n" +
 	"\x05ranks\x18\x03 \x01(\rR\x05ranks\x12\x18\n" +
 	"\adevices\x18\x04 \x03(\tR\adevices\x12\x15\n" +
-	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\xf3\x01\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\x90\x02\n" +
 	"\x13ScheduleHostRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x121\n" +
@@ -1804,7 +1843,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x05 \x01(\x03R\rprocTimeoutNs\x12\x13\n" +
 	"\x04gpus\x18\xb7\x02 \x03(\tR\x04gpus\x12\x14\n" +
-	"\x05by_ns\x18\xe0\x02 \x01(\x03R\x04byNs\"\xbc\x01\n" +
+	"\x05by_ns\x18\xe0\x02 \x01(\x03R\x04byNs\x12\x1b\n" +
+	"\bbackfill\x18\xd8\x04 \x01(\bR\bbackfill\"\xbc\x01\n" +
 	"\x14ScheduleHostResponse\x125\n" +
 	"\n" +
 	"scheduling\x18\x01 \x01(\v2\x15.muster.v1.SchedulingR\n" +

@@ -99,8 +99,14 @@ type TeamLimits struct {
 	MaxSlotsPerUser *uint32 `protobuf:"varint,391,opt,name=max_slots_per_user,json=maxSlotsPerUser,proto3,oneof" json:"max_slots_per_user,omitempty"`
 	// A job or task is stopped when all its GPUs have been idle for so many nanoseconds; 0 = never.
 	StopIdleAfterNs int64 `protobuf:"varint,341,opt,name=stop_idle_after_ns,json=stopIdleAfterNs,proto3" json:"stop_idle_after_ns,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Thousandths of CPUs for each GPU of a rank that names no CPUs; 0 = no default.
+	DefaultMilliCpusPerGpu uint32 `protobuf:"varint,600,opt,name=default_milli_cpus_per_gpu,json=defaultMilliCpusPerGpu,proto3" json:"default_milli_cpus_per_gpu,omitempty"`
+	// Memory for each GPU of a rank that names no memory; 0 = no default.
+	DefaultMemoryBytesPerGpu uint64 `protobuf:"varint,601,opt,name=default_memory_bytes_per_gpu,json=defaultMemoryBytesPerGpu,proto3" json:"default_memory_bytes_per_gpu,omitempty"`
+	// Memory for each CPU of such a rank, unless the default for GPUs applies; 0 = no default.
+	DefaultMemoryBytesPerCpu uint64 `protobuf:"varint,602,opt,name=default_memory_bytes_per_cpu,json=defaultMemoryBytesPerCpu,proto3" json:"default_memory_bytes_per_cpu,omitempty"`
+	unknownFields            protoimpl.UnknownFields
+	sizeCache                protoimpl.SizeCache
 }
 
 func (x *TeamLimits) Reset() {
@@ -199,6 +205,27 @@ func (x *TeamLimits) GetMaxSlotsPerUser() uint32 {
 func (x *TeamLimits) GetStopIdleAfterNs() int64 {
 	if x != nil {
 		return x.StopIdleAfterNs
+	}
+	return 0
+}
+
+func (x *TeamLimits) GetDefaultMilliCpusPerGpu() uint32 {
+	if x != nil {
+		return x.DefaultMilliCpusPerGpu
+	}
+	return 0
+}
+
+func (x *TeamLimits) GetDefaultMemoryBytesPerGpu() uint64 {
+	if x != nil {
+		return x.DefaultMemoryBytesPerGpu
+	}
+	return 0
+}
+
+func (x *TeamLimits) GetDefaultMemoryBytesPerCpu() uint64 {
+	if x != nil {
+		return x.DefaultMemoryBytesPerCpu
 	}
 	return 0
 }
@@ -1346,7 +1373,9 @@ type UsageRequest struct {
 	// Only this team; empty = all.
 	Team string `protobuf:"bytes,2,opt,name=team,proto3" json:"team,omitempty"`
 	// Read the state of this node, without the leader. It may be old.
-	Stale         bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Only the days that begin before this moment, in Unix milliseconds; 0 = until now.
+	UntilUnixMs   int64 `protobuf:"varint,600,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1400,6 +1429,13 @@ func (x *UsageRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *UsageRequest) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
 }
 
 // UsageResponse has two sums of the same usage.
@@ -1949,7 +1985,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x16muster/v1/system.proto\"\xcf\x03\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x16muster/v1/system.proto\"\x8e\x05\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -1961,7 +1997,10 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\vmax_time_ns\x18\a \x01(\x03R\tmaxTimeNs\x12/\n" +
 	"\x11max_gpus_per_user\x18\x86\x03 \x01(\rH\x04R\x0emaxGpusPerUser\x88\x01\x01\x121\n" +
 	"\x12max_slots_per_user\x18\x87\x03 \x01(\rH\x05R\x0fmaxSlotsPerUser\x88\x01\x01\x12,\n" +
-	"\x12stop_idle_after_ns\x18\xd5\x02 \x01(\x03R\x0fstopIdleAfterNsB\a\n" +
+	"\x12stop_idle_after_ns\x18\xd5\x02 \x01(\x03R\x0fstopIdleAfterNs\x12;\n" +
+	"\x1adefault_milli_cpus_per_gpu\x18\xd8\x04 \x01(\rR\x16defaultMilliCpusPerGpu\x12?\n" +
+	"\x1cdefault_memory_bytes_per_gpu\x18\xd9\x04 \x01(\x04R\x18defaultMemoryBytesPerGpu\x12?\n" +
+	"\x1cdefault_memory_bytes_per_cpu\x18\xda\x04 \x01(\x04R\x18defaultMemoryBytesPerCpuB\a\n" +
 	"\x05_gpusB\v\n" +
 	"\t_max_gpusB\b\n" +
 	"\x06_slotsB\f\n" +
@@ -2064,11 +2103,12 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x17\n" +
-	"\aidle_ns\x18\x02 \x01(\x03R\x06idleNs\"\\\n" +
+	"\aidle_ns\x18\x02 \x01(\x03R\x06idleNs\"\x81\x01\n" +
 	"\fUsageRequest\x12\"\n" +
 	"\rsince_unix_ms\x18\x01 \x01(\x03R\vsinceUnixMs\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\"\xc9\x01\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12#\n" +
+	"\runtil_unix_ms\x18\xd8\x04 \x01(\x03R\vuntilUnixMs\"\xc9\x01\n" +
 	"\rUsageResponse\x12(\n" +
 	"\x06totals\x18\x01 \x03(\v2\x10.muster.v1.UsageR\x06totals\x12$\n" +
 	"\x04days\x18\x02 \x03(\v2\x10.muster.v1.UsageR\x04days\x12\x1c\n" +

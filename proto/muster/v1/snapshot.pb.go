@@ -75,7 +75,7 @@ func (x WorldRecord_Regrouping) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorldRecord_Regrouping.Descriptor instead.
 func (WorldRecord_Regrouping) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 0}
 }
 
 // Room is the prospect of the world for other hosts.
@@ -128,7 +128,7 @@ func (x PlannedMove_Room) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PlannedMove_Room.Descriptor instead.
 func (PlannedMove_Room) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14, 0}
 }
 
 // Activity is what a world does.
@@ -185,7 +185,7 @@ func (x Ledger_Activity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Ledger_Activity.Descriptor instead.
 func (Ledger_Activity) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // SnapshotHeader is the first frame of a state file. Raft snapshots and saved states have the same
@@ -1097,7 +1097,9 @@ type JobRecord struct {
 	// Generation of the namesake at whose end it searches again; 0 if there is none.
 	AwaitedNamesake uint64 `protobuf:"varint,441,opt,name=awaited_namesake,json=awaitedNamesake,proto3" json:"awaited_namesake,omitempty"`
 	// The generation that was drawn at its last retry, for its order among namesakes; 0 before that.
-	Arrival       uint64 `protobuf:"varint,442,opt,name=arrival,proto3" json:"arrival,omitempty"`
+	Arrival uint64 `protobuf:"varint,442,opt,name=arrival,proto3" json:"arrival,omitempty"`
+	// As WorldRecord.outbox, for the whole job.
+	Outbox        *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1340,6 +1342,13 @@ func (x *JobRecord) GetArrival() uint64 {
 		return x.Arrival
 	}
 	return 0
+}
+
+func (x *JobRecord) GetOutbox() *Outbox {
+	if x != nil {
+		return x.Outbox
+	}
+	return nil
 }
 
 // TaskHosts records how the tasks of an array have ended on each host.
@@ -1921,6 +1930,70 @@ func (x *NotifyLoss) GetWallMs() int64 {
 	return 0
 }
 
+// Outbox has the mail of a job that the relay has not accepted yet.
+type Outbox struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Oldest first, with each occasion at most once.
+	Items []*Outbox_Item `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	// OCCASION_BEGIN has occurred.
+	HasBegun bool `protobuf:"varint,2,opt,name=has_begun,json=hasBegun,proto3" json:"has_begun,omitempty"`
+	// OCCASION_HANG has occurred.
+	HasHung       bool `protobuf:"varint,3,opt,name=has_hung,json=hasHung,proto3" json:"has_hung,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Outbox) Reset() {
+	*x = Outbox{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Outbox) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Outbox) ProtoMessage() {}
+
+func (x *Outbox) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Outbox.ProtoReflect.Descriptor instead.
+func (*Outbox) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Outbox) GetItems() []*Outbox_Item {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *Outbox) GetHasBegun() bool {
+	if x != nil {
+		return x.HasBegun
+	}
+	return false
+}
+
+func (x *Outbox) GetHasHung() bool {
+	if x != nil {
+		return x.HasHung
+	}
+	return false
+}
+
 // Backlog has the events that the receiver of a forgotten world has not confirmed.
 type Backlog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1946,7 +2019,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2031,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2044,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Backlog) GetGeneration() uint64 {
@@ -2228,13 +2301,15 @@ type WorldRecord struct {
 	StopDeadlineNs int64 `protobuf:"varint,620,opt,name=stop_deadline_ns,json=stopDeadlineNs,proto3" json:"stop_deadline_ns,omitempty"`
 	// The attempt that `log_file_note` is about. Rules before version 6 do not set it.
 	LogFileNoteAttempt *uint32 `protobuf:"varint,650,opt,name=log_file_note_attempt,json=logFileNoteAttempt,proto3,oneof" json:"log_file_note_attempt,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Absent until a world outside of any job has had an occasion of WorldSpec.mail.
+	Outbox        *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
 	*x = WorldRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2321,7 @@ func (x *WorldRecord) String() string {
 func (*WorldRecord) ProtoMessage() {}
 
 func (x *WorldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2334,7 @@ func (x *WorldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldRecord.ProtoReflect.Descriptor instead.
 func (*WorldRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WorldRecord) GetWorld() string {
@@ -2913,6 +2988,13 @@ func (x *WorldRecord) GetLogFileNoteAttempt() uint32 {
 	return 0
 }
 
+func (x *WorldRecord) GetOutbox() *Outbox {
+	if x != nil {
+		return x.Outbox
+	}
+	return nil
+}
+
 // PlannedMove is the effect of planned drains on a world.
 type PlannedMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2932,7 +3014,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3026,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2957,7 +3039,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PlannedMove) GetDeadlineNs() int64 {
@@ -3010,7 +3092,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3104,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3117,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -3078,7 +3160,7 @@ type Growth struct {
 
 func (x *Growth) Reset() {
 	*x = Growth{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3172,7 @@ func (x *Growth) String() string {
 func (*Growth) ProtoMessage() {}
 
 func (x *Growth) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3185,7 @@ func (x *Growth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Growth.ProtoReflect.Descriptor instead.
 func (*Growth) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Growth) GetHosts() []uint32 {
@@ -3156,7 +3238,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3250,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3263,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -3232,7 +3314,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3326,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3339,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -3335,7 +3417,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3429,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3360,7 +3442,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -3421,7 +3503,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3515,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3446,7 +3528,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -3508,14 +3590,16 @@ type PlaceRecord struct {
 	// Number of the host.
 	Host uint32 `protobuf:"varint,3,opt,name=host,proto3" json:"host,omitempty"`
 	// Devices of the host that the place has, in the order of its ranks.
-	Devices       []string `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
+	Devices []string `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
+	// The place was given while the host had Scheduling.backfill.
+	IsBackfill    bool `protobuf:"varint,600,opt,name=is_backfill,json=isBackfill,proto3" json:"is_backfill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3611,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3624,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -3569,6 +3653,13 @@ func (x *PlaceRecord) GetDevices() []string {
 		return x.Devices
 	}
 	return nil
+}
+
+func (x *PlaceRecord) GetIsBackfill() bool {
+	if x != nil {
+		return x.IsBackfill
+	}
+	return false
 }
 
 // ProcRecord is a proc or a host.
@@ -3619,7 +3710,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3631,7 +3722,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3644,7 +3735,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -3805,7 +3896,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3817,7 +3908,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3830,7 +3921,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -3926,7 +4017,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3938,7 +4029,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4042,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -4066,7 +4157,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4078,7 +4169,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4182,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -4161,7 +4252,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4173,7 +4264,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4186,7 +4277,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Ledger) GetCharged() *TimeAccount {
@@ -4264,7 +4355,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4276,7 +4367,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4354,7 +4445,7 @@ type JobRecord_Past struct {
 
 func (x *JobRecord_Past) Reset() {
 	*x = JobRecord_Past{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4366,7 +4457,7 @@ func (x *JobRecord_Past) String() string {
 func (*JobRecord_Past) ProtoMessage() {}
 
 func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4462,7 +4553,7 @@ type JobRecord_Episode struct {
 
 func (x *JobRecord_Episode) Reset() {
 	*x = JobRecord_Episode{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4474,7 +4565,7 @@ func (x *JobRecord_Episode) String() string {
 func (*JobRecord_Episode) ProtoMessage() {}
 
 func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4531,7 +4622,7 @@ type JobRecord_Failure struct {
 
 func (x *JobRecord_Failure) Reset() {
 	*x = JobRecord_Failure{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4543,7 +4634,7 @@ func (x *JobRecord_Failure) String() string {
 func (*JobRecord_Failure) ProtoMessage() {}
 
 func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4588,7 +4679,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4691,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4654,7 +4745,7 @@ type JobRecord_Terms struct {
 
 func (x *JobRecord_Terms) Reset() {
 	*x = JobRecord_Terms{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4666,7 +4757,7 @@ func (x *JobRecord_Terms) String() string {
 func (*JobRecord_Terms) ProtoMessage() {}
 
 func (x *JobRecord_Terms) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4723,7 +4814,7 @@ type TaskHosts_Failing struct {
 
 func (x *TaskHosts_Failing) Reset() {
 	*x = TaskHosts_Failing{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4826,7 @@ func (x *TaskHosts_Failing) String() string {
 func (*TaskHosts_Failing) ProtoMessage() {}
 
 func (x *TaskHosts_Failing) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4765,6 +4856,61 @@ func (x *TaskHosts_Failing) GetTasks() uint32 {
 	return 0
 }
 
+// Item is one mail.
+type Outbox_Item struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its reason.
+	Occasion Mail_Occasion `protobuf:"varint,1,opt,name=occasion,proto3,enum=muster.v1.Mail_Occasion" json:"occasion,omitempty"`
+	// Number of the event that has caused it.
+	Number        uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Outbox_Item) Reset() {
+	*x = Outbox_Item{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Outbox_Item) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Outbox_Item) ProtoMessage() {}
+
+func (x *Outbox_Item) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Outbox_Item.ProtoReflect.Descriptor instead.
+func (*Outbox_Item) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11, 0}
+}
+
+func (x *Outbox_Item) GetOccasion() Mail_Occasion {
+	if x != nil {
+		return x.Occasion
+	}
+	return Mail_OCCASION_UNSPECIFIED
+}
+
+func (x *Outbox_Item) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 // Submitted is the owner's choice for the spec's fields that a default or a grant can change.
 type WorldRecord_Submitted struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4782,7 +4928,7 @@ type WorldRecord_Submitted struct {
 
 func (x *WorldRecord_Submitted) Reset() {
 	*x = WorldRecord_Submitted{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4794,7 +4940,7 @@ func (x *WorldRecord_Submitted) String() string {
 func (*WorldRecord_Submitted) ProtoMessage() {}
 
 func (x *WorldRecord_Submitted) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4807,7 +4953,7 @@ func (x *WorldRecord_Submitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldRecord_Submitted.ProtoReflect.Descriptor instead.
 func (*WorldRecord_Submitted) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *WorldRecord_Submitted) GetPriority() int32 {
@@ -4855,7 +5001,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +5013,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +5026,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -4932,7 +5078,7 @@ type Ledger_Reporter struct {
 
 func (x *Ledger_Reporter) Reset() {
 	*x = Ledger_Reporter{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4944,7 +5090,7 @@ func (x *Ledger_Reporter) String() string {
 func (*Ledger_Reporter) ProtoMessage() {}
 
 func (x *Ledger_Reporter) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4957,7 +5103,7 @@ func (x *Ledger_Reporter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Reporter.ProtoReflect.Descriptor instead.
 func (*Ledger_Reporter) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *Ledger_Reporter) GetRank() uint32 {
@@ -5069,7 +5215,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12\x1d\n" +
 	"\tsubmitter\x18\xfe\x03 \x01(\tR\tsubmitter\x124\n" +
 	"\n" +
-	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\"\xb5\x10\n" +
+	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\"\xe1\x10\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -5106,7 +5252,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x0ftask_started_ns\x18\xcc\x03 \x01(\x03R\rtaskStartedNs\x12*\n" +
 	"\x10awaits_namesakes\x18\xb8\x03 \x01(\bR\x0fawaitsNamesakes\x12*\n" +
 	"\x10awaited_namesake\x18\xb9\x03 \x01(\x04R\x0fawaitedNamesake\x12\x19\n" +
-	"\aarrival\x18\xba\x03 \x01(\x04R\aarrival\x1a\x99\x01\n" +
+	"\aarrival\x18\xba\x03 \x01(\x04R\aarrival\x12*\n" +
+	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -5202,7 +5349,14 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x06events\x18\x01 \x01(\x04R\x06events\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x17\n" +
-	"\awall_ms\x18\x04 \x01(\x03R\x06wallMs\"\xf1\x01\n" +
+	"\awall_ms\x18\x04 \x01(\x03R\x06wallMs\"\xc4\x01\n" +
+	"\x06Outbox\x12,\n" +
+	"\x05items\x18\x01 \x03(\v2\x16.muster.v1.Outbox.ItemR\x05items\x12\x1b\n" +
+	"\thas_begun\x18\x02 \x01(\bR\bhasBegun\x12\x19\n" +
+	"\bhas_hung\x18\x03 \x01(\bR\ahasHung\x1aT\n" +
+	"\x04Item\x124\n" +
+	"\boccasion\x18\x01 \x01(\x0e2\x18.muster.v1.Mail.OccasionR\boccasion\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\xf1\x01\n" +
 	"\aBacklog\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -5213,7 +5367,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xc8\x1d\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xf4\x1d\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5326,7 +5480,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\fslow_attempt\x18\xc3\x03 \x01(\rR\vslowAttempt\x12*\n" +
 	"\x06ledger\x18\xd6\x03 \x01(\v2\x11.muster.v1.LedgerR\x06ledger\x12)\n" +
 	"\x10stop_deadline_ns\x18\xec\x04 \x01(\x03R\x0estopDeadlineNs\x127\n" +
-	"\x15log_file_note_attempt\x18\x8a\x05 \x01(\rH\x00R\x12logFileNoteAttempt\x88\x01\x01\x1a\xa1\x01\n" +
+	"\x15log_file_note_attempt\x18\x8a\x05 \x01(\rH\x00R\x12logFileNoteAttempt\x88\x01\x01\x12*\n" +
+	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
@@ -5401,12 +5556,14 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"unreadable\x18\xe6\x01 \x01(\tR\n" +
 	"unreadable\x12(\n" +
 	"\x10no_step_since_ns\x18\xe7\x01 \x01(\x03R\rnoStepSinceNs\x12\x1a\n" +
-	"\bsaved_ns\x18\xc8\x01 \x01(\x03R\asavedNs\"g\n" +
+	"\bsaved_ns\x18\xc8\x01 \x01(\x03R\asavedNs\"\x89\x01\n" +
 	"\vPlaceRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\rR\x05place\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\rR\x04host\x12\x18\n" +
-	"\adevices\x18\x04 \x03(\tR\adevices\"\xc1\x05\n" +
+	"\adevices\x18\x04 \x03(\tR\adevices\x12 \n" +
+	"\vis_backfill\x18\xd8\x04 \x01(\bR\n" +
+	"isBackfill\"\xc1\x05\n" +
 	"\n" +
 	"ProcRecord\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
@@ -5505,7 +5662,7 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(WorldRecord_Regrouping)(0),   // 0: muster.v1.WorldRecord.Regrouping
 	(PlannedMove_Room)(0),         // 1: muster.v1.PlannedMove.Room
@@ -5521,168 +5678,175 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*ArchiveRecord)(nil),         // 11: muster.v1.ArchiveRecord
 	(*CoreRecord)(nil),            // 12: muster.v1.CoreRecord
 	(*NotifyLoss)(nil),            // 13: muster.v1.NotifyLoss
-	(*Backlog)(nil),               // 14: muster.v1.Backlog
-	(*WorldRecord)(nil),           // 15: muster.v1.WorldRecord
-	(*PlannedMove)(nil),           // 16: muster.v1.PlannedMove
-	(*Preemption)(nil),            // 17: muster.v1.Preemption
-	(*Growth)(nil),                // 18: muster.v1.Growth
-	(*CountedRestart)(nil),        // 19: muster.v1.CountedRestart
-	(*EndedRanks)(nil),            // 20: muster.v1.EndedRanks
-	(*Stalled)(nil),               // 21: muster.v1.Stalled
-	(*Progress)(nil),              // 22: muster.v1.Progress
-	(*PlaceRecord)(nil),           // 23: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),            // 24: muster.v1.ProcRecord
-	(*StopRecord)(nil),            // 25: muster.v1.StopRecord
-	(*StopTarget)(nil),            // 26: muster.v1.StopTarget
-	(*RequestRecord)(nil),         // 27: muster.v1.RequestRecord
-	(*Ledger)(nil),                // 28: muster.v1.Ledger
-	(*JobRecord_Role)(nil),        // 29: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),        // 30: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil),     // 31: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil),     // 32: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil),     // 33: muster.v1.JobRecord.Awaited
-	(*JobRecord_Terms)(nil),       // 34: muster.v1.JobRecord.Terms
-	(*TaskHosts_Failing)(nil),     // 35: muster.v1.TaskHosts.Failing
-	(*WorldRecord_Submitted)(nil), // 36: muster.v1.WorldRecord.Submitted
-	(*EndedRanks_Fate)(nil),       // 37: muster.v1.EndedRanks.Fate
-	(*Ledger_Reporter)(nil),       // 38: muster.v1.Ledger.Reporter
-	(*NodeRecord)(nil),            // 39: muster.v1.NodeRecord
-	(*Event)(nil),                 // 40: muster.v1.Event
-	(*HostRecord)(nil),            // 41: muster.v1.HostRecord
-	(*AccessRecord)(nil),          // 42: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),         // 43: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),            // 44: muster.v1.TeamRecord
-	(*Usage)(nil),                 // 45: muster.v1.Usage
-	(*Environment)(nil),           // 46: muster.v1.Environment
-	(*TimeAccount)(nil),           // 47: muster.v1.TimeAccount
-	(*LatestRun)(nil),             // 48: muster.v1.LatestRun
-	(*JobSpec)(nil),               // 49: muster.v1.JobSpec
-	(*Condition)(nil),             // 50: muster.v1.Condition
-	(*Cause)(nil),                 // 51: muster.v1.Cause
-	(*GPUFault)(nil),              // 52: muster.v1.GPUFault
-	(*Archive)(nil),               // 53: muster.v1.Archive
-	(Phase)(0),                    // 54: muster.v1.Phase
-	(*Settings)(nil),              // 55: muster.v1.Settings
-	(*Brake)(nil),                 // 56: muster.v1.Brake
-	(*Security)(nil),              // 57: muster.v1.Security
-	(*WorldSpec)(nil),             // 58: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 59: muster.v1.Timeouts
-	(*Label)(nil),                 // 60: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 61: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 62: muster.v1.Place
-	(*Replica)(nil),               // 63: muster.v1.Replica
-	(*SlowRank)(nil),              // 64: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 65: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 66: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 67: muster.v1.ProcRef
-	(Mode)(0),                     // 68: muster.v1.Mode
-	(Health)(0),                   // 69: muster.v1.Health
-	(*Assignment)(nil),            // 70: muster.v1.Assignment
-	(*FailedActor)(nil),           // 71: muster.v1.FailedActor
-	(*TimeWarning)(nil),           // 72: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 73: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 74: muster.v1.Exit
+	(*Outbox)(nil),                // 14: muster.v1.Outbox
+	(*Backlog)(nil),               // 15: muster.v1.Backlog
+	(*WorldRecord)(nil),           // 16: muster.v1.WorldRecord
+	(*PlannedMove)(nil),           // 17: muster.v1.PlannedMove
+	(*Preemption)(nil),            // 18: muster.v1.Preemption
+	(*Growth)(nil),                // 19: muster.v1.Growth
+	(*CountedRestart)(nil),        // 20: muster.v1.CountedRestart
+	(*EndedRanks)(nil),            // 21: muster.v1.EndedRanks
+	(*Stalled)(nil),               // 22: muster.v1.Stalled
+	(*Progress)(nil),              // 23: muster.v1.Progress
+	(*PlaceRecord)(nil),           // 24: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),            // 25: muster.v1.ProcRecord
+	(*StopRecord)(nil),            // 26: muster.v1.StopRecord
+	(*StopTarget)(nil),            // 27: muster.v1.StopTarget
+	(*RequestRecord)(nil),         // 28: muster.v1.RequestRecord
+	(*Ledger)(nil),                // 29: muster.v1.Ledger
+	(*JobRecord_Role)(nil),        // 30: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),        // 31: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),     // 32: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),     // 33: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),     // 34: muster.v1.JobRecord.Awaited
+	(*JobRecord_Terms)(nil),       // 35: muster.v1.JobRecord.Terms
+	(*TaskHosts_Failing)(nil),     // 36: muster.v1.TaskHosts.Failing
+	(*Outbox_Item)(nil),           // 37: muster.v1.Outbox.Item
+	(*WorldRecord_Submitted)(nil), // 38: muster.v1.WorldRecord.Submitted
+	(*EndedRanks_Fate)(nil),       // 39: muster.v1.EndedRanks.Fate
+	(*Ledger_Reporter)(nil),       // 40: muster.v1.Ledger.Reporter
+	(*NodeRecord)(nil),            // 41: muster.v1.NodeRecord
+	(*Event)(nil),                 // 42: muster.v1.Event
+	(*HostRecord)(nil),            // 43: muster.v1.HostRecord
+	(*AccessRecord)(nil),          // 44: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),         // 45: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),            // 46: muster.v1.TeamRecord
+	(*Usage)(nil),                 // 47: muster.v1.Usage
+	(*Environment)(nil),           // 48: muster.v1.Environment
+	(*TimeAccount)(nil),           // 49: muster.v1.TimeAccount
+	(*LatestRun)(nil),             // 50: muster.v1.LatestRun
+	(*JobSpec)(nil),               // 51: muster.v1.JobSpec
+	(*Condition)(nil),             // 52: muster.v1.Condition
+	(*Cause)(nil),                 // 53: muster.v1.Cause
+	(*GPUFault)(nil),              // 54: muster.v1.GPUFault
+	(*Archive)(nil),               // 55: muster.v1.Archive
+	(Phase)(0),                    // 56: muster.v1.Phase
+	(*Settings)(nil),              // 57: muster.v1.Settings
+	(*Brake)(nil),                 // 58: muster.v1.Brake
+	(*Security)(nil),              // 59: muster.v1.Security
+	(*WorldSpec)(nil),             // 60: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 61: muster.v1.Timeouts
+	(*Label)(nil),                 // 62: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 63: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 64: muster.v1.Place
+	(*Replica)(nil),               // 65: muster.v1.Replica
+	(*SlowRank)(nil),              // 66: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 67: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 68: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 69: muster.v1.ProcRef
+	(Mode)(0),                     // 70: muster.v1.Mode
+	(Health)(0),                   // 71: muster.v1.Health
+	(*Assignment)(nil),            // 72: muster.v1.Assignment
+	(*FailedActor)(nil),           // 73: muster.v1.FailedActor
+	(Mail_Occasion)(0),            // 74: muster.v1.Mail.Occasion
+	(*TimeWarning)(nil),           // 75: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 76: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 77: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	12, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	39, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	15, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	24, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	24, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	25, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	26, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	15, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	27, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	40, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	41, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	23, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	42, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	40, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	43, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	20, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	44, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	45, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	14, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	41, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	16, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	25, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	25, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	26, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	27, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	16, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	28, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	42, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	43, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	24, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	44, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	42, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	45, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	21, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	46, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	47, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	15, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
 	11, // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	46, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	48, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
 	8,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
 	10, // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
 	6,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	47, // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
-	48, // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
-	49, // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	50, // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	50, // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	29, // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	33, // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	51, // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	49, // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
+	50, // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
+	51, // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	52, // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	52, // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	30, // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	34, // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	53, // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
 	7,  // 32: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	31, // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	32, // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	32, // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	33, // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
 	9,  // 35: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	52, // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	34, // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
-	35, // 38: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	53, // 39: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	54, // 40: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	55, // 41: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	56, // 42: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	57, // 43: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	13, // 44: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	40, // 45: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	58, // 46: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	59, // 47: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	60, // 48: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	50, // 49: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	51, // 50: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	51, // 51: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	50, // 52: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	21, // 53: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	61, // 54: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	19, // 55: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	17, // 56: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	62, // 57: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	18, // 58: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	63, // 59: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	7,  // 60: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,  // 61: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	51, // 62: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	52, // 63: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	16, // 64: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	36, // 65: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	64, // 66: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	28, // 67: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
-	1,  // 68: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	37, // 69: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	65, // 70: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	66, // 71: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	67, // 72: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	60, // 73: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	68, // 74: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	69, // 75: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	59, // 76: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	70, // 77: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	71, // 78: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	22, // 79: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	67, // 80: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	67, // 81: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	47, // 82: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	47, // 83: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,  // 84: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	38, // 85: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	30, // 86: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	19, // 87: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	51, // 88: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	59, // 89: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	72, // 90: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	69, // 91: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	73, // 92: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	74, // 93: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	94, // [94:94] is the sub-list for method output_type
-	94, // [94:94] is the sub-list for method input_type
-	94, // [94:94] is the sub-list for extension type_name
-	94, // [94:94] is the sub-list for extension extendee
-	0,  // [0:94] is the sub-list for field type_name
+	54, // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	35, // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	14, // 38: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
+	36, // 39: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	55, // 40: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	56, // 41: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	57, // 42: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	58, // 43: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	59, // 44: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	13, // 45: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	37, // 46: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
+	42, // 47: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	60, // 48: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	61, // 49: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	62, // 50: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	52, // 51: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	53, // 52: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	53, // 53: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	52, // 54: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	22, // 55: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	63, // 56: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	20, // 57: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	18, // 58: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	64, // 59: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	19, // 60: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	65, // 61: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	7,  // 62: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,  // 63: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	53, // 64: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	54, // 65: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	17, // 66: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	38, // 67: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	66, // 68: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	29, // 69: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	14, // 70: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
+	1,  // 71: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	39, // 72: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	67, // 73: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	68, // 74: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	69, // 75: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	62, // 76: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	70, // 77: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	71, // 78: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	61, // 79: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	72, // 80: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	73, // 81: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	23, // 82: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	69, // 83: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	69, // 84: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	49, // 85: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	49, // 86: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,  // 87: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	40, // 88: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	31, // 89: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	20, // 90: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	53, // 91: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	61, // 92: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	74, // 93: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
+	75, // 94: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	71, // 95: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	76, // 96: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	77, // 97: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	98, // [98:98] is the sub-list for method output_type
+	98, // [98:98] is the sub-list for method input_type
+	98, // [98:98] is the sub-list for extension type_name
+	98, // [98:98] is the sub-list for extension extendee
+	0,  // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -5728,14 +5892,14 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_JobOutcomes)(nil),
 		(*Record_PastJob)(nil),
 	}
-	file_muster_v1_snapshot_proto_msgTypes[12].OneofWrappers = []any{}
+	file_muster_v1_snapshot_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   36,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -815,6 +815,75 @@ func (Cause_Fault) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{15, 0}
 }
 
+// Occasion is a reason for a mail. It concerns a whole job, and never one task or replica.
+type Mail_Occasion int32
+
+const (
+	// Not valid.
+	Mail_OCCASION_UNSPECIFIED Mail_Occasion = 0
+	// The job has started for the first time.
+	Mail_OCCASION_BEGIN Mail_Occasion = 1
+	// It has ended, in whatever way.
+	Mail_OCCASION_END Mail_Occasion = 2
+	// It has failed, or was stopped because of a host.
+	Mail_OCCASION_FAIL Mail_Occasion = 3
+	// It hangs for the first time.
+	Mail_OCCASION_HANG Mail_Occasion = 4
+	// It starts again. An array never does.
+	Mail_OCCASION_REQUEUE Mail_Occasion = 5
+	// It has ended at its time limit.
+	Mail_OCCASION_TIME_LIMIT Mail_Occasion = 6
+)
+
+// Enum value maps for Mail_Occasion.
+var (
+	Mail_Occasion_name = map[int32]string{
+		0: "OCCASION_UNSPECIFIED",
+		1: "OCCASION_BEGIN",
+		2: "OCCASION_END",
+		3: "OCCASION_FAIL",
+		4: "OCCASION_HANG",
+		5: "OCCASION_REQUEUE",
+		6: "OCCASION_TIME_LIMIT",
+	}
+	Mail_Occasion_value = map[string]int32{
+		"OCCASION_UNSPECIFIED": 0,
+		"OCCASION_BEGIN":       1,
+		"OCCASION_END":         2,
+		"OCCASION_FAIL":        3,
+		"OCCASION_HANG":        4,
+		"OCCASION_REQUEUE":     5,
+		"OCCASION_TIME_LIMIT":  6,
+	}
+)
+
+func (x Mail_Occasion) Enum() *Mail_Occasion {
+	p := new(Mail_Occasion)
+	*p = x
+	return p
+}
+
+func (x Mail_Occasion) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Mail_Occasion) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[13].Descriptor()
+}
+
+func (Mail_Occasion) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[13]
+}
+
+func (x Mail_Occasion) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Mail_Occasion.Descriptor instead.
+func (Mail_Occasion) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25, 0}
+}
+
 // Kind of the event.
 type Event_Kind int32
 
@@ -978,11 +1047,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[13].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[14].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[13]
+	return &file_muster_v1_world_proto_enumTypes[14]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -991,7 +1060,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{27, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // Kind is what is wrong. Of several kinds, a job shows the first.
@@ -1043,11 +1112,11 @@ func (x Trouble_Kind) String() string {
 }
 
 func (Trouble_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[14].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[15].Descriptor()
 }
 
 func (Trouble_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[14]
+	return &file_muster_v1_world_proto_enumTypes[15]
 }
 
 func (x Trouble_Kind) Number() protoreflect.EnumNumber {
@@ -1056,7 +1125,7 @@ func (x Trouble_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trouble_Kind.Descriptor instead.
 func (Trouble_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{30, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{31, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -2737,7 +2806,9 @@ type WorldSpec struct {
 	Requeue bool `protobuf:"varint,404,opt,name=requeue,proto3" json:"requeue,omitempty"`
 	// Present: the world is of no use without its caller, and is stopped when this lease ends. In a
 	// job, that stops the whole job.
-	Lease         *CallerLease `protobuf:"bytes,600,opt,name=lease,proto3" json:"lease,omitempty"`
+	Lease *CallerLease `protobuf:"bytes,600,opt,name=lease,proto3" json:"lease,omitempty"`
+	// Present: the job sends mail. In a job of roles, the first role that has it decides.
+	Mail          *Mail `protobuf:"bytes,601,opt,name=mail,proto3" json:"mail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3013,6 +3084,13 @@ func (x *WorldSpec) GetRequeue() bool {
 func (x *WorldSpec) GetLease() *CallerLease {
 	if x != nil {
 		return x.Lease
+	}
+	return nil
+}
+
+func (x *WorldSpec) GetMail() *Mail {
+	if x != nil {
+		return x.Mail
 	}
 	return nil
 }
@@ -3441,9 +3519,13 @@ type Resources struct {
 	// Memory in bytes, at most 64 TiB; 0 = not counted or limited.
 	MemoryBytes uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// Number of processes and threads at once, at most 4,194,304; 0 = the default of the host.
-	MaxProcesses  uint32 `protobuf:"varint,280,opt,name=max_processes,json=maxProcesses,proto3" json:"max_processes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MaxProcesses uint32 `protobuf:"varint,280,opt,name=max_processes,json=maxProcesses,proto3" json:"max_processes,omitempty"`
+	// milli_cpus comes from the defaults of the team, see TeamLimits.
+	HasDefaultCpus bool `protobuf:"varint,600,opt,name=has_default_cpus,json=hasDefaultCpus,proto3" json:"has_default_cpus,omitempty"`
+	// memory_bytes comes from the defaults of the team.
+	HasDefaultMemory bool `protobuf:"varint,601,opt,name=has_default_memory,json=hasDefaultMemory,proto3" json:"has_default_memory,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Resources) Reset() {
@@ -3504,6 +3586,76 @@ func (x *Resources) GetMaxProcesses() uint32 {
 	return 0
 }
 
+func (x *Resources) GetHasDefaultCpus() bool {
+	if x != nil {
+		return x.HasDefaultCpus
+	}
+	return false
+}
+
+func (x *Resources) GetHasDefaultMemory() bool {
+	if x != nil {
+		return x.HasDefaultMemory
+	}
+	return false
+}
+
+// Mail asks for mail about a job, through the relay that the servers are configured with.
+type Mail struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At least one occasion, each once. The end of a job causes at most one mail.
+	Occasions []Mail_Occasion `protobuf:"varint,1,rep,packed,name=occasions,proto3,enum=muster.v1.Mail_Occasion" json:"occasions,omitempty"`
+	// At most 8 addresses of up to 254 bytes. A name without "@" gets the servers' first mail domain.
+	// Empty = the owner or the submitter of the job.
+	To            []string `protobuf:"bytes,2,rep,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mail) Reset() {
+	*x = Mail{}
+	mi := &file_muster_v1_world_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mail) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mail) ProtoMessage() {}
+
+func (x *Mail) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mail.ProtoReflect.Descriptor instead.
+func (*Mail) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Mail) GetOccasions() []Mail_Occasion {
+	if x != nil {
+		return x.Occasions
+	}
+	return nil
+}
+
+func (x *Mail) GetTo() []string {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
 // TimeWarning is a signal that each running program gets once, before the time limit of its world.
 type TimeWarning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3517,7 +3669,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3529,7 +3681,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3542,7 +3694,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -3581,7 +3733,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3745,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3758,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -3707,7 +3859,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3871,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3884,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -3911,7 +4063,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3923,7 +4075,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +4088,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -3981,7 +4133,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4145,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4158,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Replica) GetJob() string {
@@ -4068,7 +4220,7 @@ type Trouble struct {
 
 func (x *Trouble) Reset() {
 	*x = Trouble{}
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4232,7 @@ func (x *Trouble) String() string {
 func (*Trouble) ProtoMessage() {}
 
 func (x *Trouble) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4245,7 @@ func (x *Trouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
 func (*Trouble) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Trouble) GetKind() Trouble_Kind {
@@ -4300,7 +4452,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xc9\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xef\n" +
 	"\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
@@ -4342,7 +4494,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
 	"error_file\x18\x93\x03 \x01(\tR\terrorFile\x12\x19\n" +
 	"\arequeue\x18\x94\x03 \x01(\bR\arequeue\x12-\n" +
-	"\x05lease\x18\xd8\x04 \x01(\v2\x16.muster.v1.CallerLeaseR\x05leaseB\x13\n" +
+	"\x05lease\x18\xd8\x04 \x01(\v2\x16.muster.v1.CallerLeaseR\x05lease\x12$\n" +
+	"\x04mail\x18\xd9\x04 \x01(\v2\x0f.muster.v1.MailR\x04mailB\x13\n" +
 	"\x11_replace_after_ns\"c\n" +
 	"\vCallerLease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
@@ -4378,14 +4531,27 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x17\n" +
-	"\x06script\x18\x90\x03 \x01(\fR\x06script\"\x95\x01\n" +
+	"\x06script\x18\x90\x03 \x01(\fR\x06script\"\xef\x01\n" +
 	"\tResources\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1d\n" +
 	"\n" +
 	"milli_cpus\x18\x02 \x01(\rR\tmilliCpus\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12$\n" +
-	"\rmax_processes\x18\x98\x02 \x01(\rR\fmaxProcessesB\a\n" +
-	"\x05_gpus\"B\n" +
+	"\rmax_processes\x18\x98\x02 \x01(\rR\fmaxProcesses\x12)\n" +
+	"\x10has_default_cpus\x18\xd8\x04 \x01(\bR\x0ehasDefaultCpus\x12-\n" +
+	"\x12has_default_memory\x18\xd9\x04 \x01(\bR\x10hasDefaultMemoryB\a\n" +
+	"\x05_gpus\"\xf0\x01\n" +
+	"\x04Mail\x126\n" +
+	"\toccasions\x18\x01 \x03(\x0e2\x18.muster.v1.Mail.OccasionR\toccasions\x12\x0e\n" +
+	"\x02to\x18\x02 \x03(\tR\x02to\"\x9f\x01\n" +
+	"\bOccasion\x12\x18\n" +
+	"\x14OCCASION_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eOCCASION_BEGIN\x10\x01\x12\x10\n" +
+	"\fOCCASION_END\x10\x02\x12\x11\n" +
+	"\rOCCASION_FAIL\x10\x03\x12\x11\n" +
+	"\rOCCASION_HANG\x10\x04\x12\x14\n" +
+	"\x10OCCASION_REQUEUE\x10\x05\x12\x17\n" +
+	"\x13OCCASION_TIME_LIMIT\x10\x06\"B\n" +
 	"\vTimeWarning\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\rR\x06signal\x12\x1b\n" +
 	"\tbefore_ns\x18\x02 \x01(\x03R\bbeforeNs\"\xd4\x01\n" +
@@ -4549,8 +4715,8 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
 	(Mode)(0),                 // 1: muster.v1.Mode
@@ -4565,91 +4731,95 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(Assignment_ImageWait)(0), // 10: muster.v1.Assignment.ImageWait
 	(Standby_State)(0),        // 11: muster.v1.Standby.State
 	(Cause_Fault)(0),          // 12: muster.v1.Cause.Fault
-	(Event_Kind)(0),           // 13: muster.v1.Event.Kind
-	(Trouble_Kind)(0),         // 14: muster.v1.Trouble.Kind
-	(*Label)(nil),             // 15: muster.v1.Label
-	(*ProcRef)(nil),           // 16: muster.v1.ProcRef
-	(*Shape)(nil),             // 17: muster.v1.Shape
-	(*Exec)(nil),              // 18: muster.v1.Exec
-	(*Image)(nil),             // 19: muster.v1.Image
-	(*Mount)(nil),             // 20: muster.v1.Mount
-	(*SecretVariable)(nil),    // 21: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),     // 22: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),        // 23: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),        // 24: muster.v1.PhaseLimit
-	(*Assignment)(nil),        // 25: muster.v1.Assignment
-	(*Exit)(nil),              // 26: muster.v1.Exit
-	(*RankUsage)(nil),         // 27: muster.v1.RankUsage
-	(*GPUUsage)(nil),          // 28: muster.v1.GPUUsage
-	(*Standby)(nil),           // 29: muster.v1.Standby
-	(*Cause)(nil),             // 30: muster.v1.Cause
-	(*Timeouts)(nil),          // 31: muster.v1.Timeouts
-	(*WorldSpec)(nil),         // 32: muster.v1.WorldSpec
-	(*CallerLease)(nil),       // 33: muster.v1.CallerLease
-	(*Ulimits)(nil),           // 34: muster.v1.Ulimits
-	(*Elastic)(nil),           // 35: muster.v1.Elastic
-	(*Upload)(nil),            // 36: muster.v1.Upload
-	(*Archive)(nil),           // 37: muster.v1.Archive
-	(*Environment)(nil),       // 38: muster.v1.Environment
-	(*Resources)(nil),         // 39: muster.v1.Resources
-	(*TimeWarning)(nil),       // 40: muster.v1.TimeWarning
-	(*Condition)(nil),         // 41: muster.v1.Condition
-	(*Event)(nil),             // 42: muster.v1.Event
-	(*WorldDrop)(nil),         // 43: muster.v1.WorldDrop
-	(*Replica)(nil),           // 44: muster.v1.Replica
-	(*Trouble)(nil),           // 45: muster.v1.Trouble
-	(*GPUFault)(nil),          // 46: muster.v1.GPUFault
-	(*Detail)(nil),            // 47: muster.v1.Detail
+	(Mail_Occasion)(0),        // 13: muster.v1.Mail.Occasion
+	(Event_Kind)(0),           // 14: muster.v1.Event.Kind
+	(Trouble_Kind)(0),         // 15: muster.v1.Trouble.Kind
+	(*Label)(nil),             // 16: muster.v1.Label
+	(*ProcRef)(nil),           // 17: muster.v1.ProcRef
+	(*Shape)(nil),             // 18: muster.v1.Shape
+	(*Exec)(nil),              // 19: muster.v1.Exec
+	(*Image)(nil),             // 20: muster.v1.Image
+	(*Mount)(nil),             // 21: muster.v1.Mount
+	(*SecretVariable)(nil),    // 22: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),     // 23: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),        // 24: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),        // 25: muster.v1.PhaseLimit
+	(*Assignment)(nil),        // 26: muster.v1.Assignment
+	(*Exit)(nil),              // 27: muster.v1.Exit
+	(*RankUsage)(nil),         // 28: muster.v1.RankUsage
+	(*GPUUsage)(nil),          // 29: muster.v1.GPUUsage
+	(*Standby)(nil),           // 30: muster.v1.Standby
+	(*Cause)(nil),             // 31: muster.v1.Cause
+	(*Timeouts)(nil),          // 32: muster.v1.Timeouts
+	(*WorldSpec)(nil),         // 33: muster.v1.WorldSpec
+	(*CallerLease)(nil),       // 34: muster.v1.CallerLease
+	(*Ulimits)(nil),           // 35: muster.v1.Ulimits
+	(*Elastic)(nil),           // 36: muster.v1.Elastic
+	(*Upload)(nil),            // 37: muster.v1.Upload
+	(*Archive)(nil),           // 38: muster.v1.Archive
+	(*Environment)(nil),       // 39: muster.v1.Environment
+	(*Resources)(nil),         // 40: muster.v1.Resources
+	(*Mail)(nil),              // 41: muster.v1.Mail
+	(*TimeWarning)(nil),       // 42: muster.v1.TimeWarning
+	(*Condition)(nil),         // 43: muster.v1.Condition
+	(*Event)(nil),             // 44: muster.v1.Event
+	(*WorldDrop)(nil),         // 45: muster.v1.WorldDrop
+	(*Replica)(nil),           // 46: muster.v1.Replica
+	(*Trouble)(nil),           // 47: muster.v1.Trouble
+	(*GPUFault)(nil),          // 48: muster.v1.GPUFault
+	(*Detail)(nil),            // 49: muster.v1.Detail
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	15, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	21, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	16, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	22, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	7,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	19, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
-	20, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	20, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	21, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
 	8,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	24, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	25, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
 	9,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	26, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	27, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
 	10, // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
-	27, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	29, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	28, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	28, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	30, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	29, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
 	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	26, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	27, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
 	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	46, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	47, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
-	17, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	18, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	48, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	49, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
+	18, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	19, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
 	5,  // 21: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	31, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	15, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	22, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	23, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	39, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	40, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	35, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	36, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	38, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	34, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	33, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
-	3,  // 33: muster.v1.Condition.status:type_name -> muster.v1.Status
-	47, // 34: muster.v1.Condition.detail:type_name -> muster.v1.Detail
-	13, // 35: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 36: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 37: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 38: muster.v1.Event.health:type_name -> muster.v1.Health
-	26, // 39: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	43, // 40: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	47, // 41: muster.v1.Event.detail:type_name -> muster.v1.Detail
-	14, // 42: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	32, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	16, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	23, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	24, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	40, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	42, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	36, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	37, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	39, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	35, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	34, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
+	41, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
+	13, // 34: muster.v1.Mail.occasions:type_name -> muster.v1.Mail.Occasion
+	3,  // 35: muster.v1.Condition.status:type_name -> muster.v1.Status
+	49, // 36: muster.v1.Condition.detail:type_name -> muster.v1.Detail
+	14, // 37: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 38: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 39: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 40: muster.v1.Event.health:type_name -> muster.v1.Health
+	27, // 41: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	45, // 42: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	49, // 43: muster.v1.Event.detail:type_name -> muster.v1.Detail
+	15, // 44: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
+	45, // [45:45] is the sub-list for method output_type
+	45, // [45:45] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -4670,8 +4840,8 @@ func file_muster_v1_world_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      15,
-			NumMessages:   31,
+			NumEnums:      16,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
