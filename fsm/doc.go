@@ -88,6 +88,7 @@
 //	rules_world_timers.go       the table of the timers of a world
 //	rules_events.go             how events are emitted, and shared by ranks
 //	rules_notify.go             receivers of events, and what they have confirmed
+//	rules_mail.go               the occasions for mail, and the outboxes of jobs
 //	rules_texts.go              words in stored texts: names, lists, amounts, exits
 //	rules_texts_waiting.go      the stored text on why a world lacks hosts
 //	rules_texts_words.go        "job" and "rank" in texts that older rules word otherwise
@@ -151,12 +152,14 @@
 //	rules_gpu_driver.go         advice of drivers; hosts whose GPUs are all closed
 //	rules_gpu_memory.go         verdicts on GPUs outlast a restore
 //	rules_gpu_inventory.go      no rank starts before its host has reported its GPUs
+//	rules_gpu_groups.go         a place gets GPUs that are close to each other
 //
 // The pool:
 //
 //	rules_hosts.go              how hosts join, change their offer, and leave
 //	rules_drain.go              cordons, drains and planned drains
 //	rules_moves.go              when a world leaves a host before its planned drain
+//	rules_backfill.go           short worlds start on a host before its planned drain
 //	rules_room.go               what hosts offer, what worlds demand, and what fits
 //	rules_host_choice.go        whole hosts, and hosts that a world names or avoids
 //	rules_places.go             how ranks form places, which get and lose hosts
@@ -164,6 +167,7 @@
 //	rules_preemption.go         victims, claims, saves, loans; jobs that give way
 //	rules_priority.go           changing the priority of a world or job
 //	rules_teams.go              the limits of teams on room and time
+//	rules_default_resources.go  the defaults of teams for CPUs and memory
 //	rules_usage.go              how worlds are charged; the measured usage of a run
 //	rules_gpu_idle.go           the event and the stop for idle GPUs
 //	rules_version1.go           placement under version 1; its results must not change
@@ -240,6 +244,7 @@
 //	view_trouble.go             why a job needs its owner
 //	view_images.go              the hosts that pull an image; notes on images
 //	view_events.go              watches, histories of worlds, notices for receivers
+//	view_mail.go                the mail that the leader sends next
 //	view_collectives.go         watched worlds, and slow hosts
 //	view_usage.go               the usage of teams, and the survey of GPU samples
 //	view_output.go              which host has a run's output; when logs may go

@@ -35,6 +35,9 @@ func (g *generator) gpuCommand() *musterv1.Command {
 			if hasDriverRules {
 				g.drawDriverFields(r.Gpus[i])
 			}
+			if g.drawsRuleOfVersion6(2) {
+				r.Gpus[i].Locality = usualLocality(3 * i % 8)
+			}
 		}
 	}
 	for seq := range 1 + g.rng.Uint64N(4) {

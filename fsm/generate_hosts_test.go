@@ -49,6 +49,9 @@ func (g *generator) schedule() *musterv1.Command {
 	}
 	if q.State == musterv1.Scheduling_STATE_CORDONED && g.State.MachineVersion() >= 3 && q.ProcTimeoutNs > int64(5*time.Second) {
 		q.State, q.ByNs = musterv1.Scheduling_STATE_DRAINING, 2*q.ProcTimeoutNs
+		if g.drawsRuleOfVersion6(2) {
+			q.ByNs, q.Backfill = 10*q.ByNs, true
+		}
 	}
 	return &musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: q}, Caller: []*musterv1.Caller{nil, {Name: "ann"}}[g.rng.IntN(2)]}
 }

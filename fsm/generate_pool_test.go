@@ -189,6 +189,11 @@ func (g *generator) drawsNewRule(n uint64) bool {
 	return g.State.MachineVersion() >= 4 && g.State.Number()%n == 0
 }
 
+// drawsRuleOfVersion6 is drawsNewRule for an input of version 6.
+func (g *generator) drawsRuleOfVersion6(n uint64) bool {
+	return g.State.MachineVersion() >= 6 && g.drawsNewRule(n)
+}
+
 // askForBatch may add what a batch script has: requeues, and steps.
 func (g *generator) askForBatch(spec *musterv1.WorldSpec) {
 	restartsAll := spec.Restart.GetRanks() == musterv1.RestartPolicy_RANKS_ALL
@@ -260,6 +265,9 @@ func (g *generator) limitCommand() *musterv1.Command {
 	}
 	if g.rng.IntN(6) == 0 {
 		q.Limits.MaxGpusPerUser, q.Limits.MaxSlotsPerUser = proto.Uint32(g.rng.Uint32N(4)), proto.Uint32(2+g.rng.Uint32N(5))
+	}
+	if g.drawsRuleOfVersion6(7) {
+		q.Limits.DefaultMilliCpusPerGpu, q.Limits.DefaultMemoryBytesPerCpu = 500, 1<<30
 	}
 	switch g.rng.IntN(12) {
 	case 0:

@@ -52,6 +52,9 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 	if g.rng.IntN(3) == 0 {
 		u.Spec.Notify = "http://receiver/" + u.Spec.World
 	}
+	if g.drawsRuleOfVersion6(3) {
+		u.Spec.Mail = &musterv1.Mail{Occasions: []musterv1.Mail_Occasion{1, 2, 3, 4, 5, 6}}
+	}
 	if !shape.Open && g.rng.IntN(2) == 0 {
 		u.Spec.Exec = &musterv1.Exec{Program: "p", ReadyJoin: g.rng.IntN(3) == 0, MasterPort: 7000 * g.rng.Uint32N(2), SignalTo: g.signalTo()}
 		u.Spec.Exec.Mpirun, u.Spec.Exec.Jax = g.State.Number()%7 == 0 && !u.Spec.Exec.ReadyJoin, g.State.Number()%31 == 0
@@ -196,6 +199,10 @@ func (g *generator) notified() *musterv1.Command {
 	if due, _ := g.State.Unnotified(""); len(due) > 0 && g.rng.IntN(5) > 0 {
 		n.Generation = due[g.rng.IntN(len(due))]
 		n.Position = g.State.NextNotice(n.Generation).Position
+	}
+	if due := g.State.Unmailed(); len(due) > 0 && g.drawsRuleOfVersion6(2) {
+		n.Mail, n.Generation = true, slices.Min(due)
+		n.Position = g.State.NextMail(n.Generation).Item.Number
 	}
 	if n.Position%3 == 0 {
 		n.Skipped, n.Lost, n.Cause = n.Position%2 == 0, 1, "refused"

@@ -72,22 +72,18 @@ var troubles = map[string]func(r *jobRun){
 			r.do("exited W/0 code=3 as=root")
 		}
 	},
-	"drain": func(r *jobRun) { r.do("drain a as=root") },
-	"planned drain": func(r *jobRun) {
-		if r.pulls == nil {
-			r.do("progress W/0 step=1 saved=0s as=root")
-		}
-		r.do("drain a in=1h as=root")
-		r.pass(2 * time.Hour)
-	},
-	"preemption": func(r *jobRun) { r.do("upsert urgent shape=1 exec gpus=4 priority=5 as=root") },
-	"time limit": func(r *jobRun) { r.pass(11 * time.Hour) },
+	"drain":          func(r *jobRun) { r.do("drain a as=root") },
+	"planned drain":  func(r *jobRun) { r.planDrain("") },
+	"backfill drain": func(r *jobRun) { r.planDrain("backfill=yes") }, // no job ends in time
+	"preemption":     func(r *jobRun) { r.do("upsert urgent shape=1 exec gpus=4 priority=5 as=root") },
+	"time limit":     func(r *jobRun) { r.pass(11 * time.Hour) },
 	// The host no longer has the programs that ran at the save.
 	"restore": func(r *jobRun) {
 		hello := fmt.Sprintf("hello host:a order=%d features=%s as=root", r.State.Number(), tableFeatures)
 		r.do("save A", "restore A", "join host:a resumes as=root"+tableHost, hello)
 	},
 	"changed team": func(r *jobRun) { r.do("team red default-time=1s max-time=1s as=root") },
+	"new defaults": func(r *jobRun) { r.do("team red cpus-per-gpu=8 memory-per-cpu=4 as=root") }, // no host has those
 	"end of retention": func(r *jobRun) {
 		for r.summary().EndedUnixMs == 0 {
 			r.do("exited W/0 code=3 as=root")
@@ -109,10 +105,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 2, free, host, exit 0",
 		"drain":            "attempt 2, free, host, exit 0",
 		"planned drain":    "attempt 2, free, host, exit 0",
+		"backfill drain":   "attempt 2, free, host, exit 0",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, free, time_limit, exit 124",
 		"restore":          "attempt 2, free, host, exit 0",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 2, pays 1, program, exit 3",
 	},
 	"with --after": {
@@ -122,10 +120,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 2, free, host, exit 0",
 		"drain":            "attempt 2, free, host, exit 0",
 		"planned drain":    "attempt 2, free, host, exit 0",
+		"backfill drain":   "attempt 2, free, host, exit 0",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, free, time_limit, exit 124",
 		"restore":          "attempt 2, free, host, exit 0",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 2, pays 1, program, exit 3",
 	},
 	"array": {
@@ -135,10 +135,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 2, free, host, exit 0",
 		"drain":            "attempt 2, free, host, exit 0",
 		"planned drain":    "attempt 2, free, host, exit 0",
+		"backfill drain":   "attempt 2, free, host, exit 0",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, gave up, time_limit, exit 124",
 		"restore":          "attempt 2, free, host, exit 0",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 2, pays 1, program, exit 3",
 	},
 	"array without restarts": {
@@ -148,10 +150,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 1, free, host, exit 93",
 		"drain":            "attempt 1, free, host, exit 93",
 		"planned drain":    "attempt 1, free, host, exit 93",
+		"backfill drain":   "attempt 1, free, host, exit 93",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, gave up, time_limit, exit 124",
 		"restore":          "attempt 1, free, host, exit 93",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 1, gave up, program, exit 3",
 	},
 	"roles": {
@@ -161,10 +165,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 2, free, host, exit 0",
 		"drain":            "attempt 2, free, host, exit 0",
 		"planned drain":    "attempt 2, free, host, exit 0",
+		"backfill drain":   "attempt 2, free, host, exit 0",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, free, time_limit, exit 124",
 		"restore":          "attempt 2, free, host, exit 0",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 2, pays 1, program, exit 3",
 	},
 	"elastic": {
@@ -174,10 +180,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 2, free, host, exit 0",
 		"drain":            "attempt 2, free, host, exit 0",
 		"planned drain":    "attempt 2, free, host, exit 0",
+		"backfill drain":   "attempt 2, free, host, exit 0",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, free, time_limit, exit 124",
 		"restore":          "attempt 2, free, host, exit 0",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 2, pays 1, program, exit 3",
 	},
 	"batch": {
@@ -187,10 +195,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 2, free, host, exit 0",
 		"drain":            "attempt 2, free, host, exit 0",
 		"planned drain":    "attempt 2, free, host, exit 0",
+		"backfill drain":   "attempt 2, free, host, exit 0",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, free, time_limit, exit 124",
 		"restore":          "attempt 2, free, host, exit 0",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 1, free, program, exit 3",
 	},
 	"shell": {
@@ -200,10 +210,12 @@ var jobOutcomes = map[string]map[string]string{
 		"failed GPU":       "attempt 1, free, host, exit 93",
 		"drain":            "attempt 1, free, host, exit 93",
 		"planned drain":    "attempt 1, free, host, exit 93",
+		"backfill drain":   "attempt 1, free, host, exit 93",
 		"preemption":       "attempt 2, free, preemption, exit 0",
 		"time limit":       "attempt 1, free, time_limit, exit 124",
 		"restore":          "attempt 1, free, host, exit 93",
 		"changed team":     "attempt 1, free, no cause, exit 0",
+		"new defaults":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 1, free, program, exit 3",
 	},
 	"salloc":    allocationOutcomes,
@@ -218,10 +230,12 @@ var allocationOutcomes = map[string]string{
 	"failed GPU":       "attempt 1, free, host, exit 93",
 	"drain":            "attempt 1, free, host, exit 93",
 	"planned drain":    "attempt 1, free, host, exit 93",
+	"backfill drain":   "attempt 1, free, host, exit 93",
 	"preemption":       "attempt 1, free, no cause, exit 0",
 	"time limit":       "attempt 1, free, time_limit, exit 124",
 	"restore":          "attempt 1, free, host, exit 93",
 	"changed team":     "attempt 1, free, no cause, exit 0",
+	"new defaults":     "attempt 1, free, no cause, exit 0",
 	"end of retention": "attempt 1, free, program, exit 3",
 }
 
@@ -307,6 +321,14 @@ func (r *jobRun) do(lines ...string) {
 		_, err := r.line("quiet " + strings.ReplaceAll(line, "W/", r.world+"/"))
 		require.NoError(r.t, err, line)
 	}
+}
+
+func (r *jobRun) planDrain(options string) {
+	if r.pulls == nil {
+		r.do("progress W/0 step=1 saved=0s as=root")
+	}
+	r.do("drain a in=1h as=root " + options)
+	r.pass(2 * time.Hour)
 }
 
 func (r *jobRun) join(host string) {

@@ -36,7 +36,7 @@ var troublesOfStarts = map[string]func(r *jobRun){
 
 // outcomeOfWait returns a cell, as in jobOutcomes.
 func outcomeOfWait(kind, trouble string) string {
-	takesHost := !slices.Contains([]string{"time limit", "restore", "changed team"}, trouble)
+	takesHost := !slices.Contains([]string{"time limit", "restore", "changed team", "new defaults"}, trouble)
 	switch {
 	case trouble == "preemption" && !slices.Contains(allocationKinds, kind):
 		return "attempt 2, free, preemption, exit 0"

@@ -49,6 +49,7 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 	s.entry.wallMs = e.WallMs
 	s.entry.effects = Effects{}
 	s.entry.broken = nil
+	s.entry.occasions = nil
 	s.entry.rights = Rights{}
 	s.entry.caller = ""
 	s.beginEntryDigest(index)
@@ -110,6 +111,8 @@ type Effects struct {
 	MovedWorlds []string
 	// Notify has the generations of the worlds whose receivers have new events, and 0 for the cluster.
 	Notify []uint64
+	// Mail has the generations of the jobs and worlds whose outboxes have changed.
+	Mail []uint64
 	// Pool names the parts of the pool that the scheduler must read again.
 	Pool PoolChanges
 	// Restored reports that a restore has replaced the state.
@@ -208,6 +211,9 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 	}()
 	out = s.withoutEarlyDetail(s.applyCommand(c))
 	s.settle()
+	if len(s.entry.occasions) > 0 {
+		s.fileMail()
+	}
 	s.hashChangedWorlds() // under the guard, so a record that cannot be encoded breaks only this command
 	return out
 }
@@ -217,6 +223,7 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 func (s *State) refuseBrokenCommand(c *musterv1.Command, panicValue any) *musterv1.Outcome {
 	s.clearTouched()
 	s.clearTouchedJobs()
+	s.entry.occasions = nil
 	s.skipChangedWorlds() // the panic may have come from encoding one of them
 	s.entry.broken = append(s.entry.broken, fmt.Sprintf("%T at number %d: %v", c.Body, s.core.Number, panicValue))
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RULE_BROKEN, Text: "a rule broke: see the log of any node"})

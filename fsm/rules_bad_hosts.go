@@ -50,7 +50,7 @@ func (s *State) cordonFailingHost(w *world) {
 		s.reopenHostsWithSameFailure(h, s.failureSignature(w, w.rec.FirstCause), limit)
 	}
 	failures := s.recentFailures(h)
-	if len(failures) < limit || h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
+	if len(failures) < limit || !h.isUncordoned() {
 		return
 	}
 	if s.follows(cordonNeedsOwnFailures) {
@@ -62,8 +62,8 @@ func (s *State) cordonFailingHost(w *world) {
 	last := failures[len(failures)-1]
 	count := plural(uint32(len(failures)), "failure")
 	reason := s.jobText("%s within 24 hours, the last in world %s: %s", count, last.World, last.Text)
-	s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, reason, "")
-	if s.follows(cordonNeedsOwnFailures) {
+	s.cordonByRule(h, reason)
+	if s.follows(cordonNeedsOwnFailures) && !h.awaitsDrain() { // a reopening would withdraw the plan
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.ForFailures = true })
 	}
 }
@@ -136,7 +136,7 @@ func (s *State) poolCanSpareHost(h *host) bool {
 		}
 		if other.rec.Scheduling.GetForFailures() {
 			cordoned++
-		} else if other.closed == noObstacle {
+		} else if other.isInService() {
 			open++
 		}
 	}

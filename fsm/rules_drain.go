@@ -23,7 +23,8 @@ import (
 //
 // A planned drain is stored as a cordon with a deadline, at which it becomes a drain. Until then, a
 // world leaves the host only where that loses no work: at its end, or at the end of a save. Any
-// request for the whole host without a deadline withdraws the plan.
+// request for the whole host without a deadline withdraws the plan. With backfill, the host takes
+// short worlds meanwhile (rules_backfill.go).
 //
 // A drain is a fault of the host, so it uses none of a world's restarts. A world whose ranks on the
 // host have all ended only loses its places there, and goes on. Ranks that have not started leave
@@ -132,6 +133,9 @@ func (s *State) putScheduling(h *host, next *musterv1.Scheduling) {
 	s.reviewWaitsOn(h)
 
 	text := SchedulingName(next.State)
+	if h.backfills() {
+		text = "open for backfill"
+	}
 	if h.awaitsDrain() {
 		text += fmt.Sprintf(", and is drained in %v", s.drainIn(h))
 	}
@@ -260,11 +264,13 @@ func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Ou
 	hostWouldPostpone := isPlanned && s.entry.rights.Role == roleHost && plannedNs <= s.core.ClockNs+q.ByNs
 	if !h.isDraining() && !hostWouldPostpone {
 		s.putScheduling(h, &musterv1.Scheduling{
-			State:        musterv1.Scheduling_STATE_CORDONED,
-			Reason:       q.Reason,
-			Caller:       s.entry.caller,
-			DrainByNs:    q.ByNs,
-			DrainGraceNs: s.allowedDrainGrace(q.ProcTimeoutNs),
+			State:          musterv1.Scheduling_STATE_CORDONED,
+			Reason:         q.Reason,
+			Caller:         s.entry.caller,
+			DrainByNs:      q.ByNs,
+			DrainGraceNs:   s.allowedDrainGrace(q.ProcTimeoutNs),
+			Backfill:       s.grantsBackfill(h, q),
+			IsOutOfService: s.isOutOfService(h),
 		})
 		s.armDrain(h)
 		s.vacateEndedPlaces(h)
@@ -319,6 +325,9 @@ func (s *State) beginDueDrains(numbers []uint32) {
 func fitsDrainPlan(c *musterv1.Scheduling) bool {
 	by, grace := c.GetDrainByNs(), c.GetDrainGraceNs()
 	if min(by, grace) < 0 || max(by, grace) > maxTimeout {
+		return false
+	}
+	if c.GetBackfill() && by == 0 {
 		return false
 	}
 	return by == 0 || c.State == musterv1.Scheduling_STATE_CORDONED

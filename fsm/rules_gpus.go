@@ -65,6 +65,9 @@ func (s *State) applyGPUReport(r *musterv1.GPUReport) {
 	if !s.follows(driversCloseHosts) && slices.ContainsFunc(r.Gpus, hasDriverFields) {
 		return // Older releases reject the unknown fields, and all nodes must agree.
 	}
+	if !s.follows(gpusHaveGroups) && slices.ContainsFunc(r.Gpus, hasLocality) {
+		return // for the same reason
+	}
 	h := s.hostAt(member.rank)
 	if len(r.Gpus) > 0 {
 		inventory := h.storedInventory(r.Gpus)
@@ -102,8 +105,9 @@ func ValidateGPUReport(r *musterv1.GPUReport) error {
 // count as too large, since nothing bounds them.
 func isOversizedGPU(g *musterv1.GPU) bool {
 	longest := max(len(g.GetDevice()), len(g.GetUuid()), len(g.GetPciAddress()),
-		len(g.GetModel()), len(g.GetOutsider()), len(g.GetMemory().GetBoot()))
-	return longest > maxGPUText || len(g.ProtoReflect().GetUnknown()) > 0
+		len(g.GetModel()), len(g.GetOutsider()), len(g.GetMemory().GetBoot()), len(g.GetLocality().GetPciePath()))
+	unknownBytes := len(g.ProtoReflect().GetUnknown()) + len(g.GetLocality().ProtoReflect().GetUnknown())
+	return longest > maxGPUText || unknownBytes > 0
 }
 
 // The inventory.

@@ -263,6 +263,7 @@ func (s *State) retryTasks(j *job, logins []*musterv1.ImageLogin) (affected uint
 	spec := proto.CloneOf(j.rec.Spec)
 	if j.hasEnded() {
 		spec = s.jobSpecToRepeat(j)
+		s.giveRolesDefaults(spec, j.rec.Team)
 	}
 	if out := s.renewJobLogins(spec, j, logins); out != nil {
 		return 0, out
@@ -279,6 +280,8 @@ func (s *State) retryTasks(j *job, logins []*musterv1.ImageLogin) (affected uint
 		if j.hasEnded() {
 			s.renewEndedArray(j, rec)
 			s.arriveAnew(rec)
+			s.noteLostMail(j.name(), rec.Outbox)
+			rec.Outbox = nil
 		}
 		rec.Spec = spec
 		rec.Ended = 0
@@ -346,6 +349,7 @@ func (s *State) runJobAgain(j *job, logins []*musterv1.ImageLogin) *musterv1.Out
 	}
 	rights := s.entry.rights
 	spec, terms := s.jobSpecToRepeat(j), s.renewedTerms(j)
+	s.giveRolesDefaults(spec, j.rec.Team)
 	// If the job was submitted with a priority above 0, the caller needs the right to that.
 	if refusal := rights.permitPriorities(spec); refusal != nil {
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}

@@ -63,7 +63,7 @@ func ValidateJob(spec *musterv1.JobSpec) *musterv1.Refusal {
 		return invalidJob("spec.roles", "the job has %d roles: must be 1 to %d", n, MaxRoles)
 	}
 	checks := []func(*musterv1.JobSpec) *musterv1.Refusal{
-		checkRoleNames, checkArray, checkRoles, checkPrivateRoles, checkRoleCycles, checkPrimary, checkDependencyNames,
+		checkRoleNames, checkArray, checkRoles, checkPrivateRoles, checkMailOfRoles, checkRoleCycles, checkPrimary, checkDependencyNames,
 	}
 	for _, check := range checks {
 		if refusal := check(spec); refusal != nil {

@@ -55,6 +55,7 @@ func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 		}
 		n := s.nameJob(s.entry.rights, q)
 		spec := asStoredJob(q, n)
+		s.giveRolesDefaults(spec, s.entry.rights.Team)
 		if out := s.checkJobSpec(spec, q.Spec.Environment); out != nil {
 			return out
 		}
@@ -152,12 +153,14 @@ func (s *State) upsertOfRole(
 }
 
 // confirmLivingJob answers the submission of a job that already lives. The spec must equal the
-// stored one, apart from two fields, which confirmLivingJob aligns in spec before it compares.
+// stored one, apart from three fields, which confirmLivingJob aligns in spec before it compares.
 func (s *State) confirmLivingJob(j *job, spec *musterv1.JobSpec) *musterv1.Outcome {
 	for i := range min(len(spec.Roles), len(j.rec.Spec.Roles)) {
 		role, stored := spec.Roles[i], j.rec.Spec.Roles[i]
 		// A repeated request may have other ulimits.
 		role.World = s.withUlimitsOf(stored.World, role.World)
+		// The defaults of the team may have changed since the first request.
+		role.World = s.withDefaultsOf(stored.World, role.World)
 		// Clients leave JobRestart out under older rules, and send it after the upgrade.
 		if s.follows(jobsRestartLikeWorlds) && stored.JobRestart == nil && !j.restartsLikeWorld() {
 			role.JobRestart = nil

@@ -35,6 +35,9 @@ import (
 
 // applyNotified records which events a receiver has confirmed, or the leader has given up.
 func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
+	if n.Mail && s.follows(jobsSendMail) {
+		return s.applyMailed(n)
+	}
 	f := s.notifyFeed(n.Generation)
 	if f == nil {
 		return &musterv1.Outcome{} // the world was forgotten meanwhile
@@ -132,6 +135,7 @@ func unconfirmedEvents(f *musterv1.Backlog) []*musterv1.Event {
 
 // announceEvent reports to the leader which receivers must get an event that was just stored.
 func (s *State) announceEvent(e *musterv1.Event) {
+	s.noteMailOccasion(e)
 	if s.core.Settings.GetNotify() != "" {
 		s.entry.effects.addNotify(0)
 	}

@@ -260,7 +260,7 @@ func (s *State) checkHostsOf(w *world, p *musterv1.Place, sizes []int, b *planBa
 	for i, number := range p.Hosts {
 		h := s.hostAt(number)
 		hasChanged := h == nil || s.hostRecord(h).incarnation > p.Number
-		if hasChanged || h.closed != noObstacle {
+		if hasChanged || (h.closed != noObstacle && !s.takesAsBackfill(h, w)) {
 			return nil, fmt.Errorf("host %d has changed, or takes no work", number)
 		}
 
@@ -280,8 +280,9 @@ func (s *State) checkHostsOf(w *world, p *musterv1.Place, sizes []int, b *planBa
 		need := asks.EachOn(h.rec.Spec).Times(sizes[i])
 		allocation := need
 		if asks.wholeHosts {
-			need = need.Max(h.size)
-			allocation = h.wholeAllocation(int64(sizes[i]), h.size.GPUs)
+			size := h.offered().Minus(h.roomOut()) // h.size is zero during backfill
+			need = need.Max(size)
+			allocation = h.wholeAllocation(int64(sizes[i]), size.GPUs)
 		}
 		if !h.unused().Plus(b.extraRoom[number]).Covers(need) {
 			return nil, fmt.Errorf("host %s has no room for %s", h.name, plural(uint32(sizes[i]), "rank"))

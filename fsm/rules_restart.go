@@ -420,7 +420,9 @@ func (s *State) isBeingStarted(w *world, rec *record) bool {
 
 // isUsable reports whether the host of a place is open, and has what the place needs.
 func (s *State) isUsable(w *world, p *musterv1.PlaceRecord) bool {
-	return s.hostAt(p.Host).size.Slots > 0 && s.stillFits(w, p)
+	h := s.hostAt(p.Host)
+	isOpen := h.size.Slots > 0 || s.takesAsBackfill(h, w)
+	return isOpen && s.stillFits(w, p)
 }
 
 // holdsStartingRanks reports whether a place keeps such ranks even if it is not usable.

@@ -104,8 +104,8 @@ func (s *State) noteHostRefusal(w *world, p *musterv1.PlaceRecord, exit *musterv
 		}
 		return !h.isReserved() && !s.mayHaveStarted(w, p)
 	default: // The host is unfit.
-		if h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED {
-			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, exit.GetFailure(), "")
+		if h.isUncordoned() {
+			s.cordonByRule(h, exit.GetFailure())
 		}
 		return true
 	}

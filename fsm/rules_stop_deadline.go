@@ -69,6 +69,15 @@ import (
 // Scripts in testdata: stop_timeouts.txt, stop_shared.txt, stop_shared_everything.txt,
 // stop_own_deadline.txt, max_grace_limit.txt, max_grace_drain.txt and max_grace_restart.txt.
 
+// GrantedGrace returns the grace of a world after its time limit, its preemption or a drain. The
+// setting max-grace limits the world's own timeout, unless the world uses only reserved hosts.
+func GrantedGrace(w *musterv1.WorldRecord, s *musterv1.Settings) int64 {
+	if limit, ok := MaxGrace(s); ok && !OnlyReserved(w.Spec) {
+		return min(limit, w.Timeouts.GetProcTimeoutNs())
+	}
+	return w.Timeouts.GetProcTimeoutNs()
+}
+
 // firstStopDeadline returns the deadline of a new operation. The arguments are those of beginStop.
 func (s *State) firstStopDeadline(endings []ending, everything bool, timeout int64) int64 {
 	now := s.core.ClockNs

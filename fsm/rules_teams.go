@@ -32,6 +32,7 @@ import (
 //
 // A team may also have a default and a maximum for the time limit of its worlds (defaultTimeLimit,
 // checkTeamTime). Its weight is for the scheduler, and rules_gpu_idle.go applies stop-idle-after.
+// rules_default_resources.go applies its defaults for CPUs and memory.
 //
 // Scripts: team_limits.txt, team_users.txt, team_idle_reset.txt, jobs_teams.txt.
 
@@ -54,6 +55,8 @@ func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 			return refuseVersion2()
 		case q.GetLimits().GetStopIdleAfterNs() != 0 && !s.follows(usageHasBusyGPUs):
 			return refuseVersion2()
+		case HasDefaultResources(q.GetLimits()) && !s.follows(teamsHaveDefaultResources):
+			return refuseVersion5()
 		}
 		present, exists := s.teams.Get(q.GetTeam())
 		rec, err := s.mergeTeam(present, q)
@@ -102,6 +105,8 @@ func (s *State) rulesHaveTeamLimit(field string) bool {
 		return s.follows(usersHaveLimits)
 	case field == "stop_idle_after_ns":
 		return s.follows(usageHasBusyGPUs)
+	case strings.HasSuffix(field, "_per_gpu"), strings.HasSuffix(field, "_per_cpu"):
+		return s.follows(teamsHaveDefaultResources)
 	}
 	return true
 }
@@ -139,7 +144,7 @@ func checkTeamRecord(rec *musterv1.TeamRecord) error {
 		return fmt.Errorf("default-time %v exceeds max-time %v: change both",
 			nanoseconds(l.DefaultTimeNs), nanoseconds(l.MaxTimeNs))
 	}
-	return nil
+	return checkDefaultResources(l)
 }
 
 // viewTeam returns the limits and the allocation of a team. The answer to SetTeam contains the

@@ -47,6 +47,12 @@ func refuseVersion2() *musterv1.Outcome {
 		"this requires rules of version 3; see 'muster cluster upgrade-check'")
 }
 
+// refuseVersion5 refuses a request that the rules up to version 5 do not support.
+func refuseVersion5() *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_UNSUPPORTED,
+		"this requires rules of version 6; see 'muster cluster upgrade-check'")
+}
+
 // The gates of version 6, which is open.
 const (
 	// Before, no world and no exec was bound to the lease of its caller.
@@ -85,6 +91,14 @@ const (
 	longAgesAreInDays = version6
 	// Before, only sentences told some facts, so the reason of a stop could decide a dependency.
 	factsHaveCodes = version6
+	// Before, teams had no defaults for CPUs and memory.
+	teamsHaveDefaultResources = version6
+	// Before, a place got the first free GPUs, and a report with their positions was ignored.
+	gpusHaveGroups = version6
+	// Before, backfill was ignored, so a host took no new place until its planned drain.
+	drainsMayBackfill = version6
+	// Before, no job had an outbox.
+	jobsSendMail = version6
 )
 
 // The gates of version 5, which is released and closed.

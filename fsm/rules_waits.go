@@ -105,7 +105,8 @@ func (s *State) settleWaits(w *world) {
 
 // mayStart reports whether ranks may start in a place of h. A reserved host has no substitute.
 func (h *host) mayStart(p *musterv1.PlaceRecord) bool {
-	return h.isReserved() || (h.closed == noObstacle && !h.withholds(p))
+	isOpen := h.closed == noObstacle || (p.IsBackfill && h.isInService())
+	return h.isReserved() || (isOpen && !h.withholds(p))
 }
 
 // mustLeaveHost reports whether a place is held back, and its host must not start it.

@@ -86,6 +86,7 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	u, procsPerHostChosen := s.withProcsPerHost(w, u)
 	askedLimitNs := u.GetSpec().GetTimeLimitNs()
 	u = s.withTimeLimit(w, team, u)
+	u = s.withResourcesOfTeam(w, team, u)
 	spec := u.GetSpec()
 
 	// Check the completed request.

@@ -66,6 +66,9 @@ func checkSpecUnder(spec *musterv1.WorldSpec, defaults *musterv1.Timeouts, grace
 	if err := ValidateReceiver(spec.GetNotify()); err != nil {
 		return refuseField(invalid, "spec.notify", "%v", err)
 	}
+	if err := ValidateMail(spec.GetMail()); err != nil {
+		return refuseField(invalid, "spec.mail", "%v", err)
+	}
 	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec), checkElastic(spec)); out != nil {
 		return out
 	}

@@ -266,6 +266,12 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
 	}
 	u.Spec.Notify, u.Spec.Needs = o["notify"], list(o["needs"])
+	if o.has("mail") {
+		u.Spec.Mail = &musterv1.Mail{To: list(o["mail-to"])}
+		for _, name := range list(o["mail"]) {
+			u.Spec.Mail.Occasions = append(u.Spec.Mail.Occasions, musterv1.Mail_Occasion(musterv1.Mail_Occasion_value["OCCASION_"+strings.ToUpper(name)]))
+		}
+	}
 	u.Spec.On, u.Spec.Same, u.Spec.ReservedOnly = labels(o["on"]), o["same"], o.has("reserved")
 	u.Spec.Priority = int32(o.number("priority", 0))
 	if o.has("exec") {

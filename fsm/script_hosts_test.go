@@ -69,7 +69,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		state := map[string]musterv1.Scheduling_State{"cordon": musterv1.Scheduling_STATE_CORDONED, "drain": musterv1.Scheduling_STATE_DRAINING}[name]
 		return &musterv1.Command{Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT, Name: o["by"]}, Body: &musterv1.Command_ScheduleHost{ScheduleHost: &musterv1.ScheduleHostRequest{
 			Meta: s.meta(o), Host: args[0], State: state, Reason: o["reason"], ProcTimeoutNs: o.duration("timeout"), ByNs: o.duration("in"),
-			Gpus: list(o["gpus"]),
+			Gpus: list(o["gpus"]), Backfill: o.has("backfill"),
 		}}}, nil
 	case "restart":
 		q := &musterv1.RestartRequest{Meta: s.meta(o), World: args[0]}

@@ -116,6 +116,10 @@ func (s *script) jobQuery(words []string) (printed string, ok bool) {
 		w := generations[len(generations)-1].World
 		return fmt.Sprintf("generation %d: priority %d, time limit %v, start timeout %v, GPUs of slots %v", w.Generation,
 			w.Spec.Priority, time.Duration(w.Spec.TimeLimitNs), time.Duration(w.Timeouts.StartNs), s.State.SlotGPUs(w.World)), true
+	case "resources":
+		r := s.State.Record(rights, args[0], 0).Spec.GetResources()
+		return fmt.Sprintf("%g CPUs (default %v), %g GiB (default %v)",
+			float64(r.GetMilliCpus())/1000, r.GetHasDefaultCpus(), float64(r.GetMemoryBytes())/(1<<30), r.GetHasDefaultMemory()), true
 	case "account":
 		return s.accountQuery(rights, args), true
 	case "list", "find":

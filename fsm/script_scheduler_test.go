@@ -30,6 +30,7 @@ import (
 //	preempt w [PLACE …] [anew victims=v,x]
 //	team T [gpus=N max-gpus=N slots=N max-slots=N weight=N]
 //	       [default-time=1h max-time=1h reset=F remove]
+//	       [cpus-per-gpu=N memory-per-gpu=GIB memory-per-cpu=GIB]
 //	limit w 1h · due all
 //	upsert w [gpus=N cpus=N memory=GIB time=1h warn=5m preemptible distinct]
 //	upsert w [elastic=MIN:MAX grow-after=1m] · grow w [HOST …]
@@ -160,6 +161,8 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 				Gpus: o.given("gpus"), MaxGpus: o.given("max-gpus"), Slots: o.given("slots"), MaxSlots: o.given("max-slots"),
 				MaxGpusPerUser: o.given("user-gpus"), MaxSlotsPerUser: o.given("user-slots"),
 				Weight: uint32(o.number("weight", 0)), DefaultTimeNs: o.duration("default-time"), MaxTimeNs: o.duration("max-time"),
+				DefaultMilliCpusPerGpu:   1000 * uint32(o.number("cpus-per-gpu", 0)),
+				DefaultMemoryBytesPerGpu: o.number("memory-per-gpu", 0) << 30, DefaultMemoryBytesPerCpu: o.number("memory-per-cpu", 0) << 30,
 			}
 		}
 		return q

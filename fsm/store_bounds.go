@@ -239,6 +239,7 @@ func (s *State) fitsWorldTrouble(w *musterv1.WorldRecord) bool {
 		len(w.Counted) <= maxCounted &&
 		s.fitsStoredCause(w.FirstCause) &&
 		s.fitsStalled(w.Stalled) &&
+		fitsOutbox(w.Outbox) &&
 		fits(w.Slow, MaxName) && (w.Slow == nil || w.Stalled == nil) &&
 		s.fitsGPUTrouble(w.GpuStrikes, w.GpuCause)
 }
@@ -360,7 +361,7 @@ func (s *State) fitsGPUs(gpus []*musterv1.GPUState) bool {
 			!isOversizedGPU(g.Gpu) &&
 			len(g.NotedXids) <= maxNotedXids &&
 			len(g.Out.GetDevice()) <= maxGPUText &&
-			fits(g, 7*maxGPUText+maxGPUReason+MaxName) &&
+			fits(g, 8*maxGPUText+maxGPUReason+MaxName) &&
 			!slices.ContainsFunc(gpuTimes(g), func(t *int64) bool { return !s.arePast(*t) })
 		if !ok {
 			return false
@@ -433,6 +434,7 @@ func fitsJobTexts(rec *musterv1.JobRecord) bool {
 	return proto.Size(rec.Spec) <= MaxRequest &&
 		fits(rec.Condition, maxText) &&
 		fits(rec.End, maxText) &&
+		fitsOutbox(rec.Outbox) &&
 		(rec.UnixUser == "" || IsUnixUser(rec.UnixUser)) &&
 		len(rec.Team) <= MaxName &&
 		len(rec.Owner) <= MaxName &&

@@ -374,16 +374,16 @@ func (p *pool) hasClosed(why obstacle) bool {
 
 // Places.
 
-// putPlace gives a place of w to h, with the first devices that are free, or with all of them if w
+// putPlace gives a place of w to h, with some devices that are free, or with all of them if w
 // takes whole hosts. The place must fit.
 func (s *State) putPlace(w *world, place uint32, h *host) {
 	from, to := RanksOf(w.rec, place)
-	rec := &musterv1.PlaceRecord{World: w.rec.World, Place: place, Host: h.rec.Number}
+	rec := &musterv1.PlaceRecord{World: w.rec.World, Place: place, Host: h.rec.Number, IsBackfill: h.backfills()}
 	asks := DemandOf(w.rec)
 	if asks.wholeHosts {
 		rec.Devices = h.freeDevices()
 	} else if gpus := int64(to-from) * asks.EachOn(h.rec.Spec).GPUs; gpus > 0 {
-		rec.Devices = h.freeDevices()[:gpus]
+		rec.Devices = s.chooseDevices(h, int(gpus))
 	}
 	s.beforePlacesChange(w)
 	s.withdrawRoom(h)

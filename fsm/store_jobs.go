@@ -428,6 +428,7 @@ func (s *State) dropJob(j *job, why string) {
 		s.releaseArchive(r.template())
 	}
 	s.dropEnvironmentReference(&musterv1.WorldSpec{Environment: j.rec.Spec.Environment})
+	s.noteLostMail(j.name(), j.rec.Outbox)
 	s.entry.digest.dropped("job", j.rec)
 	s.emitJob(j, 0, why)
 }

@@ -101,6 +101,8 @@ type entryContext struct {
 	touched     []*world     // the worlds that must be settled
 	touchedJobs []*job       // the jobs that must be settled
 	gathered    []*gathering // the events that more ranks can still join
+
+	occasions []pendingOccasion // for mail, until the command is over
 }
 
 // New returns an empty state. Its first entry must be a TermStart, which makes it a cluster.

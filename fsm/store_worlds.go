@@ -213,6 +213,7 @@ func (s *State) deleteEnded(i int) {
 	s.dropEnvironmentReference(rec.Spec)
 	s.outcomes.drop(rec.Generation)
 	s.keepBacklog(rec)
+	s.noteLostMail(rec.World, rec.Outbox)
 	s.releaseArchive(rec)
 	delete(s.events.worlds, rec.Generation)
 	s.emitDropped(rec, "was forgotten")

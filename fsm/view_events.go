@@ -107,14 +107,6 @@ func (s *State) seesEvent(r Rights, e *musterv1.Event) bool {
 	return e.Kind == musterv1.Event_KIND_JOB && r.seesJob(e.Team, e.Generation)
 }
 
-func setOf[T comparable](list []T) map[T]bool {
-	set := make(map[T]bool, len(list))
-	for _, v := range list {
-		set[v] = true
-	}
-	return set
-}
-
 // eventsAfter returns the events of a ring whose numbers are greater than number.
 func eventsAfter(ring []*musterv1.Event, number uint64) []*musterv1.Event {
 	i, found := slices.BinarySearchFunc(ring, number, func(e *musterv1.Event, n uint64) int {

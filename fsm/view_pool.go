@@ -43,6 +43,8 @@ type PoolHost struct {
 	Labels []*musterv1.Label
 	// Open is true if the host takes places.
 	Open bool
+	// BackfillEndNs is set if the host is not open, but takes worlds that have ended by then.
+	BackfillEndNs int64
 	// Free is the unused room, even if the host is not open. An amount is negative if the host has
 	// joined again with less than its places occupy.
 	Free Room
@@ -63,6 +65,8 @@ func (s *State) PoolHost(number uint32) (_ PoolHost, ok bool) {
 		Open:      h.closed == noObstacle,
 		Free:      h.unused(),
 		Allowance: h.allowance,
+
+		BackfillEndNs: h.backfillEndNs(),
 	}, true
 }
 

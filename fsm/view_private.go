@@ -219,6 +219,7 @@ func concealProc(v *musterv1.ProcView) {
 func concealedSpec(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 	spec = proto.CloneOf(spec)
 	spec.Upload, spec.LogFile, spec.ErrorFile = nil, "", ""
+	spec.Mail = nil
 	if spec.Notify != "" {
 		spec.Notify = HiddenURL
 	}

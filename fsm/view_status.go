@@ -76,7 +76,7 @@ func (read StepReader) PoolStatus() (*musterv1.PoolStatus, error) {
 		switch state := h.rec.Scheduling.GetState(); {
 		case !s.hostRecord(h).isAlive():
 			p.Lost++
-		case state == musterv1.Scheduling_STATE_CORDONED || h.closed == isSetAside:
+		case !h.isDraining() && !h.isInService():
 			p.Cordoned++
 		case state == musterv1.Scheduling_STATE_DRAINING:
 			p.Draining++
@@ -480,12 +480,3 @@ func Topology(s *musterv1.Settings) []string {
 
 // ServerMaxGrace is the max-grace of a new cluster of `muster server`, in nanoseconds.
 const ServerMaxGrace = 900 * second
-
-// GrantedGrace returns the grace of a world after its time limit, its preemption or a drain. The
-// setting max-grace limits the world's own timeout, unless the world uses only reserved hosts.
-func GrantedGrace(w *musterv1.WorldRecord, s *musterv1.Settings) int64 {
-	if limit, ok := MaxGrace(s); ok && !OnlyReserved(w.Spec) {
-		return min(limit, w.Timeouts.GetProcTimeoutNs())
-	}
-	return w.Timeouts.GetProcTimeoutNs()
-}

@@ -31,6 +31,7 @@ type UsageReport struct {
 	rights    Rights
 	team      string // empty = all teams
 	from      uint32 // the first day
+	untilMs   int64  // see UsageRequest.until_unix_ms
 	number    uint64
 	calendar  calendar
 	recorded  []*musterv1.Usage
@@ -50,6 +51,7 @@ func (s *State) Usage(r Rights, q *musterv1.UsageRequest) *UsageReport {
 		rights:   r,
 		team:     q.GetTeam(),
 		from:     from,
+		untilMs:  q.GetUntilUnixMs(),
 		number:   s.core.Number,
 		calendar: s.calendar(),
 		recorded: s.RecordedUsage(from),
@@ -101,7 +103,8 @@ func (u *UsageReport) Answer() *musterv1.UsageResponse {
 // includes reports whether the request asks for some usage, and the caller may see it.
 func (u *UsageReport) includes(one *musterv1.Usage) bool {
 	isAskedTeam := u.team == "" || u.team == one.Team
-	return one.Day >= u.from && u.rights.covers(one.Team) && isAskedTeam
+	isEarlyEnough := u.untilMs == 0 || int64(one.Day)*DayMs < u.untilMs
+	return one.Day >= u.from && isEarlyEnough && u.rights.covers(one.Team) && isAskedTeam
 }
 
 // usageSums is one list of an answer while it is added up.

@@ -82,6 +82,15 @@ func (s *System) Failures() []webhook.Failure {
 	return l.notifier.Failures()
 }
 
+// ConfirmMail records that the relay has accepted a mail, or that the leader has given it up.
+func (s *System) ConfirmMail(ctx context.Context, mailed *musterv1.Notified) error {
+	l, err := s.admitted()
+	if err != nil {
+		return err
+	}
+	return l.confirmNotice(ctx, mailed)
+}
+
 // Lead serves a leadership term until it ends, and returns when everything that belonged to the
 // term has stopped. If the term cannot be built, the node resigns or serves reads only: see
 // ErrUnbuilt. Lead must not be called concurrently.

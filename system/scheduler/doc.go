@@ -82,6 +82,7 @@
 //	team.go           the limits and the quota of a team
 //	owners.go         the limits for each user of a team
 //	hosts.go          views of the room, and the hosts that suit a world
+//	drains.go         hosts that take only worlds which end before a planned drain
 //	hindrance.go      why one host could not run a world
 //	partitions.go     the partitions in which a waiting world could run
 //	named.go          worlds that name hosts, or avoid some

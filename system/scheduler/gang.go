@@ -265,7 +265,7 @@ func (g *gang) firmPart(room fsm.Room) fsm.Room { return room.Minus(g.mayBorrow)
 
 // choiceOfGang returns the hosts of the pool that suit any member.
 func (p *pass) choiceOfGang(w *world) *choice {
-	key := choiceKey{filter: w.filter}
+	key := choiceKey{filter: w.filter, missedDrains: p.missedDrains(w)}
 	if p.ownsHosts[w.demand.Team] {
 		key.team = w.demand.Team
 	}

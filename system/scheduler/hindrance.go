@@ -28,6 +28,7 @@ const (
 	isLost
 	isSetAside
 	isCordoned
+	isDrainedTooSoon // it has backfill, and the world would not end in time
 	isDraining
 
 	// A wait does not help.
@@ -48,7 +49,7 @@ func offeredView(n *node) fsm.Room {
 }
 
 // hindranceOn returns the hindrance of w on a host, which may be nil. w must not stand for a gang.
-func (w *world) hindranceOn(n *node) hindrance {
+func (p *pass) hindranceOn(w *world, n *node) hindrance {
 	if n == nil || (n.hasTeam && n.Record.Team != w.team) { // the reader must not learn of such a host
 		return isNotInPool
 	}
@@ -68,12 +69,14 @@ func (w *world) hindranceOn(n *node) hindrance {
 		return isTooSmall
 	case state == musterv1.Scheduling_STATE_DRAINING:
 		return isDraining
-	case state != musterv1.Scheduling_STATE_UNSPECIFIED:
+	case state != musterv1.Scheduling_STATE_UNSPECIFIED && !n.Record.Scheduling.Backfill:
 		return isCordoned
 	case n.Record.Unwell != "":
 		return isSetAside
-	case !n.Open:
+	case !n.Open && n.BackfillEndNs == 0:
 		return isLost
+	case !p.isOpenTo(w, n):
+		return isDrainedTooSoon
 	case w.placesIn(n, idleView) == 0:
 		return hasGPUsOut
 	}
@@ -91,6 +94,7 @@ var hindranceWords = [...]string{
 	isLost:              "is lost",
 	isSetAside:          "is set aside",
 	isCordoned:          "is cordoned",
+	isDrainedTooSoon:    "is drained before the job would end",
 	isDraining:          "is draining",
 	lacksPath:           "lacks its program or directory",
 	lacksUser:           "lacks its Unix user",
@@ -121,7 +125,7 @@ func joinHindrances(clauses []string) string {
 func (p *pass) outOfService(w *world) string {
 	var clauses []string
 	for _, n := range p.labelled(w) {
-		h := w.hindranceOn(n)
+		h := p.hindranceOn(w, n)
 		if h == noHindrance && w.placesIn(n, idleView) < w.placesIn(n, offeredView) {
 			h = hasGPUsOut
 		}

@@ -72,6 +72,8 @@ type choice struct {
 type choiceKey struct {
 	filter unique.Handle[string]
 	team   string // empty unless the team has hosts of its own
+
+	missedDrains int
 }
 
 // choiceOf returns the hosts of the pool that suit w.
@@ -82,7 +84,7 @@ func (p *pass) choiceOf(w *world) *choice {
 	if w.onlyReserved {
 		return &choice{}
 	}
-	key := choiceKey{filter: w.filter}
+	key := choiceKey{filter: w.filter, missedDrains: p.missedDrains(w)}
 	if p.ownsHosts[w.team] {
 		key.team = w.team
 	}
@@ -99,7 +101,7 @@ func (p *pass) choiceOf(w *world) *choice {
 			value, suits = p.valueOf(text), ok
 		}
 		isAvoided := avoidsHosts && !w.demand.AllowsHost(n.Name)
-		if suits && n.Open && !n.reserved && !isAvoided {
+		if suits && p.isOpenTo(w, n) && !n.reserved && !isAvoided {
 			c.all = append(c.all, feasibleHost{n, value})
 		}
 	}
@@ -196,7 +198,7 @@ func (p *pass) reservedFor(w *world) (own []feasibleHost) {
 // feasible reports whether a host is open and suits w.
 func (p *pass) feasible(w *world, n *node) (feasibleHost, bool) {
 	value, ok := w.suits(n)
-	if !ok || !n.Open {
+	if !ok || !p.isOpenTo(w, n) {
 		return feasibleHost{}, false
 	}
 	return feasibleHost{n, p.valueOf(value)}, true

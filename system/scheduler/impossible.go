@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unique"
 
 	"google.golang.org/protobuf/proto"
 
@@ -112,7 +111,7 @@ func (r *Result) misfitOf(w *world) misfit {
 	// The advice names an elastic size and devices, which the kind of a world leaves out.
 	spec := w.Record.Spec
 	isShared := w.isPlain() && spec.Elastic == nil && spec.Exec.GetDevicesPerProc() == 0
-	if known, isKnown := r.misfits[w.kind]; isKnown && isShared {
+	if known, isKnown := r.misfits[r.pass.kindOf(w)]; isKnown && isShared {
 		return known
 	}
 	var m misfit
@@ -121,9 +120,9 @@ func (r *Result) misfitOf(w *world) misfit {
 	}
 	if isShared {
 		if r.misfits == nil {
-			r.misfits = map[unique.Handle[kind]]misfit{}
+			r.misfits = map[kindKey]misfit{}
 		}
-		r.misfits[w.kind] = m
+		r.misfits[r.pass.kindOf(w)] = m
 	}
 	return m
 }

@@ -122,7 +122,7 @@ func (p *pass) seatsFor(w *world, offers []*offer, want request) []seat {
 func (p *pass) whyNamedHostsFail(w *world) string {
 	var clauses []string
 	for _, name := range w.Record.Spec.GetHosts() {
-		if h := w.hindranceOn(p.nodeNamed(name)); h != noHindrance {
+		if h := p.hindranceOn(w, p.nodeNamed(name)); h != noHindrance {
 			clauses = append(clauses, h.describe(w, name))
 		}
 	}

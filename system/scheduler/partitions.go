@@ -40,7 +40,7 @@ func (r *Result) partitionsOf(w *world) []string {
 	}
 	found := map[string]bool{}
 	for _, n := range p.labelled(w) {
-		if !found[n.partition()] && !w.hindranceOn(n).isLasting() {
+		if !found[n.partition()] && !r.pass.hindranceOn(w, n).isLasting() {
 			found[n.partition()] = true
 		}
 	}

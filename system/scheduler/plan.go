@@ -37,7 +37,7 @@ func Plan(pool *Pool, nowNs int64) *Result { return Replan(pool, nowNs, nil) }
 // plan keep their turns, and a world that has lost a host does not overtake its reservations.
 func Replan(pool *Pool, nowNs int64, earlier *Result) *Result {
 	if len(pool.waiting)+len(pool.growing)+len(pool.leaving) == 0 {
-		hosts := &Pool{settings: pool.settings, topology: pool.topology, inOrder: slices.Clone(pool.inOrder)}
+		hosts := &Pool{settings: pool.settings, topology: pool.topology, inOrder: slices.Clone(pool.inOrder), wallAheadMs: pool.wallAheadMs}
 		return &Result{Fair: pool.isFair(), NowNs: nowNs, hosts: hosts}
 	}
 	var promised *pass
@@ -94,8 +94,9 @@ type pass struct {
 	byNumber  []*node         // see nodeOf
 	domains   []int32         // see domainOf
 	ownsHosts map[string]bool // the teams that have hosts of their own
-	running   []*world        // by compareEnds, with the worlds that this pass has placed
-	victims   []*world        // the victims of claims, each with the room that its claim does not need
+	drains    drains
+	running   []*world // by compareEnds, with the worlds that this pass has placed
+	victims   []*world // the victims of claims, each with the room that its claim does not need
 	claims    map[*world]claim
 	entries   []*world // see Pool.entries
 	queue     []Waiting
@@ -118,13 +119,13 @@ type pass struct {
 	holders           map[uint64]holder // by generation
 
 	// Caches and buffers.
-	kinds       map[unique.Handle[kind]]*verdict
+	kinds       map[kindKey]*verdict
 	choices     map[choiceKey]*choice
-	byLabel     map[string]map[string][]*node    // see labelled
-	byName      map[string]*node                 // see nodeNamed
-	wholeNeeds  map[unique.Handle[kind]]fsm.Room // see leastNeed
-	values      map[string]int                   // see valueOf
-	ports       map[hostPort]uint64              // see isPortTaken
+	byLabel     map[string]map[string][]*node // see labelled
+	byName      map[string]*node              // see nodeNamed
+	wholeNeeds  map[kindKey]fsm.Room          // see leastNeed
+	values      map[string]int                // see valueOf
+	ports       map[hostPort]uint64           // see isPortTaken
 	candidates  *candidates
 	loans       map[uint64][]*world // by the generation of the lender
 	stuck       []stuckWorld
@@ -169,8 +170,9 @@ func newPass(pool *Pool, nowNs int64) *pass {
 		}
 	}
 	p.numberDomains()
+	p.noteDrains(pool)
 	p.entries = pool.entries()
-	p.kinds = make(map[unique.Handle[kind]]*verdict, min(len(p.entries), len(p.nodes))/2)
+	p.kinds = make(map[kindKey]*verdict, min(len(p.entries), len(p.nodes))/2)
 	return p
 }
 
@@ -298,16 +300,24 @@ type verdict struct {
 	idleRanks *int
 }
 
+// kindKey is all that plain worlds must have in common to share results during a pass.
+type kindKey struct {
+	kind         unique.Handle[kind]
+	missedDrains int
+}
+
+func (p *pass) kindOf(w *world) kindKey { return kindKey{w.kind, p.missedDrains(w)} }
+
 // verdictOf returns the verdict for w. A world without a kind gets a new verdict at each call.
 func (p *pass) verdictOf(w *world) *verdict {
-	v := p.kinds[w.kind]
+	v := p.kinds[p.kindOf(w)]
 	if v == nil {
 		v = &verdict{choice: p.choiceOf(w), team: p.teamOf(w.team)}
 		if w.isWhole {
 			v.choice = p.withinLimits(w, v.choice)
 		}
 		if w.isPlain() {
-			p.kinds[w.kind] = v
+			p.kinds[p.kindOf(w)] = v
 		}
 	}
 	return p.variantOf(w, v)

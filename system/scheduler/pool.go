@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -52,6 +53,9 @@ type Pool struct {
 	nextRoles map[uint64][]fsm.FutureRole
 
 	changed bool // see TakeChanged
+
+	// wallAheadMs is the wall clock minus the cluster clock, for dates in explanations.
+	wallAheadMs int64
 }
 
 // NewPool returns an empty Pool.
@@ -89,6 +93,7 @@ func (p *Pool) Update(s *fsm.State, c *fsm.PoolChanges) (more bool) {
 		c.Rules = false
 	}
 	p.allowsLoans = s.StoresLoans()
+	p.wallAheadMs = s.WallMs() - time.Duration(s.ClockNs()).Milliseconds()
 	cost := 0
 	for ; len(c.Hosts) > 0 && cost < pageCost; c.Hosts = c.Hosts[1:] {
 		h, _ := s.PoolHost(c.Hosts[0])

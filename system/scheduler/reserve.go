@@ -176,7 +176,11 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 	if w.standIn == nil {
 		p.inheritLoans(w)
 	}
-	r := p.earliestRoom(q, p.withKnownEndsFor(w), teamNs, func([]*world) bool { return true })
+	var r *reservation
+	for hosts, isNew := q.hosts, true; isNew; hosts, isNew = withoutMissedDrains(w, r, q.hosts) {
+		q.hosts = hosts
+		r = p.earliestRoom(q, p.withKnownEndsFor(w), teamNs, func([]*world) bool { return true })
+	}
 	if r == nil && isOverdue {
 		r = p.likeliestReservation(q)
 	}
@@ -413,7 +417,7 @@ func (r *Result) hasRival(w *world) bool {
 		if o.jobOf() == w.jobOf() {
 			return false
 		}
-		couldUse := func(place fsm.PoolPlace) bool { return o.hindranceOn(p.nodeOf(place.Host)) == noHindrance }
+		couldUse := func(place fsm.PoolPlace) bool { return p.hindranceOn(o, p.nodeOf(place.Host)) == noHindrance }
 		competes := slices.ContainsFunc(w.Places, couldUse)
 		if waiting.Obstacle() == TeamLimit {
 			competes = o.team == w.team

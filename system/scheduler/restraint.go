@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 	"time"
-	"unique"
 
 	"muster/fsm"
 )
@@ -48,7 +47,7 @@ const (
 
 // restraintKey is all that decides which restraints a world can bear.
 type restraintKey struct {
-	kind       unique.Handle[kind]
+	kind       kindKey
 	generation uint64 // set only for a world without a kind
 	isGang     bool   // a gang has the generation of its first member
 	array      uint64 // see avoidingArray
@@ -65,7 +64,7 @@ func (p *pass) restrain(q search) search {
 	if q.restraints == unrestrained {
 		return q
 	}
-	key := restraintKey{kind: w.kind, array: w.avoidingArray(), wanted: q.restraints}
+	key := restraintKey{kind: p.kindOf(w), array: w.avoidingArray(), wanted: q.restraints}
 	if !w.isPlain() {
 		key.generation = w.generation
 		key.isGang = w.gang != nil

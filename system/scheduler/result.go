@@ -55,7 +55,7 @@ type Result struct {
 	idleOnce sync.Once
 	idle     *Result
 	// misfits caches misfitOf. mu guards it.
-	misfits map[unique.Handle[kind]]misfit
+	misfits map[kindKey]misfit
 	// These cache partitionsOf. mu guards them.
 	partitions    map[unique.Handle[kind]][]string
 	hasPartitions bool // the hosts are in several
@@ -91,7 +91,7 @@ func (w Waiting) LacksHosts() bool {
 	if why == nil {
 		return true
 	}
-	waitsForPolicy := why.awaitsMinRun || why.restraints != 0 || why.victimsAreReserved
+	waitsForPolicy := why.awaitsMinRun || why.restraints != 0 || why.victimsAreReserved || why.isNearDrains
 	return why.kind == lacksRoom && why.together == nil && !waitsForPolicy
 }
 
@@ -154,6 +154,7 @@ type reason struct {
 	restraints restraints // with lacksRoom: not 0 if only these keep it from the free room
 
 	victimsAreReserved bool // with lacksRoom: only reservations keep it from preempting
+	isNearDrains       bool // with lacksRoom: some hosts have backfill, and the state counts them as cordoned
 
 	together *gangExplanation // nil unless the world is in a gang
 }
@@ -170,6 +171,7 @@ func (p *pass) lackOfRoom(q search) *reason {
 	return &reason{
 		kind:          lacksRoom,
 		ranks:         p.countRanks(q),
+		isNearDrains:  len(p.drains.deadlines) > 0,
 		lacksSlotGPUs: q.w.demand.SlotGPUs && slices.ContainsFunc(q.hosts, lacksGPU),
 	}
 }
@@ -213,10 +215,23 @@ func (r *Result) composeWhy(i int, e *explanation) string {
 	if why == nil {
 		return "earlier jobs are getting their hosts"
 	}
-	if why.together != nil {
-		return r.whyTogether(why)
+	excluded := ""
+	if why.kind == lacksRoom {
+		excluded = r.whyDrainsExclude(w)
 	}
-	return r.why(w, why)
+	text := ""
+	if why.together != nil {
+		w, text = why.together.w, r.whyTogether(why)
+	} else {
+		text = r.why(w, why)
+	}
+	switch {
+	case excluded == "":
+		return text
+	case !r.fitsInOpenHosts(w):
+		return excluded
+	}
+	return text + "; " + excluded
 }
 
 func (r *Result) why(w *world, why *reason) string {
@@ -342,7 +357,7 @@ func (r *Result) whyNever(w *world) string {
 
 // lastVerdictOf is verdictOf for a pass that is over. The verdict may lack its team.
 func (p *pass) lastVerdictOf(w *world) *verdict {
-	if v := p.kinds[w.kind]; v != nil {
+	if v := p.kinds[p.kindOf(w)]; v != nil {
 		return v
 	}
 	return &verdict{choice: p.choiceOf(w)}

@@ -149,7 +149,7 @@ func (p *pass) standInForWorld(w *world) *world {
 		}
 		first, end := fsm.RanksOf(w.Record, place.Place)
 		room := demand.EachOn(n.Record.Spec).Times(int(end - first))
-		if n.Open && place.Room.Covers(room) {
+		if p.isOpenTo(w, n) && place.Room.Covers(room) {
 			from.Places = append(from.Places, place)
 			stays[place.Place] = true
 			continue

@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"slices"
-	"unique"
 
 	"muster/fsm"
 )
@@ -42,16 +41,16 @@ func (p *pass) leastNeed(w *world) fsm.Room {
 	if !w.isWhole || len(w.Reserved) > 0 { // reserved hosts may be smaller than any of the pool
 		return w.need()
 	}
-	need, isKnown := p.wholeNeeds[w.kind]
+	need, isKnown := p.wholeNeeds[p.kindOf(w)]
 	if isKnown {
 		return need
 	}
 	need = w.need().Max(w.leastAllocationAmong(p.choiceOf(w).all))
 	if w.isPlain() {
 		if p.wholeNeeds == nil {
-			p.wholeNeeds = map[unique.Handle[kind]]fsm.Room{}
+			p.wholeNeeds = map[kindKey]fsm.Room{}
 		}
-		p.wholeNeeds[w.kind] = need
+		p.wholeNeeds[p.kindOf(w)] = need
 	}
 	return need
 }

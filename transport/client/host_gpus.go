@@ -209,6 +209,9 @@ func (s *session) sendGPUs(runs []*musterv1.HeldRank) {
 		if s.rules < gpuDriverRules {
 			limitToFirstGPURules(report)
 		}
+		if s.rules < gpuLocalityRules {
+			omitLocalities(report)
+		}
 		seq := s.gpus.sent
 		s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Gpus{Gpus: report}}, func() {
 			l.commit(seq)
@@ -226,12 +229,24 @@ func (l *gpuLane) followRules(rules uint32) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	isUpgrade := l.rules != 0 && l.rules < gpuDriverRules && rules >= gpuDriverRules
+	reaches := func(version uint32) bool { return l.rules != 0 && l.rules < version && rules >= version }
+	isUpgrade := reaches(gpuDriverRules) || reaches(gpuLocalityRules)
 	if isUpgrade && len(l.inventory) > 0 {
 		l.seq++
 		l.described = l.seq
 	}
 	l.rules = rules
+}
+
+// gpuLocalityRules is the first version of the rules that accepts GPU.locality.
+const gpuLocalityRules = 6
+
+func omitLocalities(report *musterv1.GPUReport) {
+	report.Gpus = slices.Clone(report.Gpus) // the lane shares the list and its elements
+	for i, g := range report.Gpus {
+		report.Gpus[i] = proto.CloneOf(g)
+		report.Gpus[i].Locality = nil
+	}
 }
 
 // limitToFirstGPURules rewrites a report for rules of version 3. They take advice as the request

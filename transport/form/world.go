@@ -56,7 +56,7 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 		timeouts(spec.GetTimeouts()), exec(spec), address("spec.address", spec.GetAddress()), upload(spec), ulimits(spec),
 		labels("spec.on", spec.GetOn()), text("spec.same", spec.GetSame(), maxName), logFile(spec),
 		receiver("spec.notify", spec.GetNotify()), wrap("spec.needs", fsm.ValidateFeatures(spec.GetNeeds())),
-		hostLists(spec), callerLease(spec.GetLease()),
+		hostLists(spec), callerLease(spec.GetLease()), wrap("spec.mail", fsm.ValidateMail(spec.GetMail())),
 	)
 }
 

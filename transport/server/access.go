@@ -52,6 +52,11 @@ func (v *accessService) WhoAmI(ctx context.Context, q *musterv1.WhoAmIRequest) (
 	r.MayChangeWorlds, r.MayChangeCluster = rights.Role == musterv1.Grant_ROLE_OPERATOR, rights.IsAdmin()
 	r.MayScheduleHosts, r.MayReadOutput = r.MayChangeWorlds, rights.Role != musterv1.Grant_ROLE_UNSPECIFIED
 	r.Owner, r.MayCreateWorlds = rights.Owner(), rights.MayCreateWorlds()
+	v.s.local(func(st *fsm.State) {
+		if r.MayCreateWorlds && st.SendsMail() {
+			r.MailDomains = v.s.cfg.MailDomains
+		}
+	})
 	for _, secret := range v.s.cfg.Keys.Trusted() {
 		r.Authority += secret.AuthorityPEM()
 	}

@@ -48,6 +48,9 @@ func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServ
 // AdviseEvents replaces each event that advises a batch job by a copy in the terms of sbatch.
 func (s *Server) AdviseEvents(events []*musterv1.Event) { adviseEach(s, events) }
 
+// AdviseView returns a view, or a copy in the terms of sbatch if it advises a batch job.
+func (s *Server) AdviseView(view proto.Message) proto.Message { return advised(s, view) }
+
 // summaryOf returns the job that a name or a number means, or nil. Generation 0 is the latest.
 func (s *Server) summaryOf(name string, generation uint64) *musterv1.JobSummary {
 	var found *musterv1.FindJobResponse

@@ -26,6 +26,9 @@ func (v *jobService) SubmitJob(ctx context.Context, q *musterv1.SubmitJobRequest
 		if err := v.s.checkReceiver(ctx, fmt.Sprintf("spec.roles[%d].world.notify", i), role.GetWorld().GetNotify(), allowed); err != nil {
 			return nil, err
 		}
+		if err := v.s.checkMail(ctx, q.GetMeta(), fmt.Sprintf("spec.roles[%d].world.mail", i), role.GetWorld().GetMail(), q.GetSubmitter()); err != nil {
+			return nil, err
+		}
 	}
 	resp, err := apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_SubmitJob{SubmitJob: q}}, (*musterv1.Outcome).GetSubmitJob)
 	if err != nil {

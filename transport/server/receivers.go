@@ -71,3 +71,27 @@ func (s *Server) checkReceiver(ctx context.Context, field, url, list string) err
 	}
 	return nil
 }
+
+// checkMail refuses mail that this server would not send. A retry must get the first answer.
+func (s *Server) checkMail(ctx context.Context, meta *musterv1.RequestMeta, field string, mail *musterv1.Mail, submitter string) error {
+	if mail == nil {
+		return nil
+	}
+	if _, _, leads := s.cfg.System.Serving(); !leads { // only the relay of the leader counts
+		return errNotLeading
+	}
+	var rights fsm.Rights
+	isRetry := false
+	s.local(func(st *fsm.State) {
+		rights, _ = st.RightsOf(callerOf(ctx))
+		isRetry = st.Answered(meta)
+	})
+	if isRetry || !rights.MayCreateWorlds() { // the rules refuse such a caller, who need not learn the domains
+		return nil
+	}
+	by := form.Submitter{Owner: rights.Owner(), UnixUser: rights.UnixUser, Claimed: submitter}
+	if _, err := form.MailAddresses(mail.To, by, s.cfg.MailDomains); err != nil {
+		return form.Invalid(field, "%v", err)
+	}
+	return nil
+}

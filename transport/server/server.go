@@ -145,6 +145,8 @@ type Config struct {
 	Limited func(limit string)
 	// AwaitsRestore reports whether this is a new cluster that waits for its state. It may be nil.
 	AwaitsRestore func() bool
+	// MailDomains has the domains to which this node sends mail while it leads; empty = none.
+	MailDomains []string
 }
 
 // Server serves gRPC on one node. Safe for concurrent use.

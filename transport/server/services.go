@@ -28,6 +28,9 @@ func (v *systemService) UpsertWorld(ctx context.Context, q *musterv1.UpsertWorld
 	if err := v.s.checkWorldReceiver(ctx, q); err != nil {
 		return nil, err
 	}
+	if err := v.s.checkMail(ctx, q.GetMeta(), "spec.mail", q.GetSpec().GetMail(), q.GetSubmitter()); err != nil {
+		return nil, err
+	}
 	resp, err := apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_UpsertWorld{UpsertWorld: q}}, (*musterv1.Outcome).GetUpsertWorld)
 	if err != nil {
 		return nil, err

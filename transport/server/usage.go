@@ -56,10 +56,16 @@ func (s *Server) usageBeside(rank *musterv1.ProcRef) *musterv1.HostUsage_World {
 	return nil
 }
 
-// addMissingFeatures adds to hosts why they enforce no limits, and why they run no images.
+// addMissingFeatures adds to hosts why they enforce no limits, why they run no images, and how much
+// memory their ranks use.
 func (s *Server) addMissingFeatures(hosts []*musterv1.HostView) {
 	for _, h := range hosts {
 		usage := s.cfg.Sessions.Usage(h.Proc)
 		h.NoLimits, h.NoImages = usage.GetNoLimits(), usage.GetNoImages()
+		for _, world := range usage.GetWorlds() {
+			for _, bytes := range world.MemoryBytes {
+				h.MeasuredMemoryBytes += bytes
+			}
+		}
 	}
 }

@@ -1,0 +1,69 @@
+package fsm
+
+import musterv1 "muster/proto/muster/v1"
+
+// A host with a planned drain is cordoned (rules_drain.go). With backfill, it still takes a world
+// that ends in time: the rest of its time limit and its grace must be over before the drain begins.
+// Such a world also restarts there while that holds. To all other worlds, the host is cordoned.
+//
+// For example, a drain is due in 48 hours. A job with a limit of 47 hours starts within the next
+// hour, or else waits for other hosts. A job without a limit waits at once.
+//
+// Backfill never opens a host that is out of service. A plan for a host that is cordoned without
+// one has no backfill. A failed check or too many failures end the backfill, and the plan stays.
+//
+// Script: drain_backfill.txt.
+
+// backfills reports whether h has a planned drain with backfill.
+func (h *host) backfills() bool { return h.rec.Scheduling.GetBackfill() }
+
+// isInService reports whether nothing but a planned drain with backfill keeps places from h.
+func (h *host) isInService() bool {
+	isHealthyBackfill := h.closed == isCordoned && h.backfills() && h.rec.Unwell == ""
+	return h.closed == noObstacle || isHealthyBackfill
+}
+
+// isUncordoned reports whether no operator and no rule has closed h to all worlds.
+func (h *host) isUncordoned() bool {
+	return h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED || h.backfills()
+}
+
+// backfillEndNs returns the time by which a new place on h must end; 0 unless h takes such places.
+func (h *host) backfillEndNs() int64 {
+	if !h.backfills() || !h.isInService() {
+		return 0
+	}
+	atNs, _ := h.drainAt()
+	return nonZero(atNs)
+}
+
+// takesAsBackfill reports whether w may start on h at present, although h is cordoned.
+func (s *State) takesAsBackfill(h *host, w *world) bool {
+	endNs := h.backfillEndNs()
+	return endNs != 0 && s.endsBy(w, endNs-GrantedGrace(w.rec, s.core.Settings))
+}
+
+// isOutOfService reports whether h is closed for another reason than a planned drain. A new plan
+// inherits that, so repeating a drain opens no broken host.
+func (s *State) isOutOfService(h *host) bool {
+	isOnlyPlanned := h.awaitsDrain() && !h.rec.Scheduling.IsOutOfService
+	return s.follows(drainsMayBackfill) && !h.isUncordoned() && !isOnlyPlanned
+}
+
+// grantsBackfill reports whether the drain that a request plans for h gets backfill. Only an
+// operator can add it to a plan that has none.
+func (s *State) grantsBackfill(h *host, q *musterv1.ScheduleHostRequest) bool {
+	amendsPlan := !s.isOutOfService(h) && s.entry.rights.Role != roleHost
+	return q.Backfill && s.follows(drainsMayBackfill) && (h.isUncordoned() || amendsPlan)
+}
+
+// cordonByRule cordons a host that is uncordoned. If the host has a planned drain, that stays.
+func (s *State) cordonByRule(h *host, reason string) {
+	next := &musterv1.Scheduling{State: musterv1.Scheduling_STATE_CORDONED, Reason: reason}
+	if atNs, isPlanned := h.drainAt(); isPlanned {
+		next.DrainByNs = max(atNs-s.core.ClockNs, 1)
+		next.DrainGraceNs = h.rec.Scheduling.DrainGraceNs
+		next.IsOutOfService = true
+	}
+	s.putScheduling(h, next)
+}

@@ -1,0 +1,268 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A job may ask for mail on some occasions. The state sends nothing. As with the receivers of
+// events (rules_notify.go), it stores what is due, so that the next leader continues there:
+//
+//  1. An event shows an occasion (noteMailOccasion).
+//  2. When the command is over, the occasion enters the outbox of the job (fileMail), and the
+//     effects of the entry name that job.
+//  3. The leader reads the first item (NextMail), sends it, and proposes Notified (applyMailed).
+//
+// Mail is about a whole job, so the events of tasks and replicas count for their job. A job begins
+// and hangs once. Its end causes one mail, on the most specific occasion that it has asked for. An
+// outbox has each occasion once, so restarts that are faster than the relay share a mail.
+//
+// The outbox is part of the job's record, and is forgotten with it. That counts as a loss.
+//
+// Tests: mail_test.go.
+
+// Short names for the occasions.
+const (
+	mailOnBegin     = musterv1.Mail_OCCASION_BEGIN
+	mailOnEnd       = musterv1.Mail_OCCASION_END
+	mailOnFail      = musterv1.Mail_OCCASION_FAIL
+	mailOnHang      = musterv1.Mail_OCCASION_HANG
+	mailOnRequeue   = musterv1.Mail_OCCASION_REQUEUE
+	mailOnTimeLimit = musterv1.Mail_OCCASION_TIME_LIMIT
+
+	mailOccasions = int(mailOnTimeLimit)
+)
+
+const maxMailRecipients, maxRecipientBytes = 8, 254
+
+// ValidateMail checks the form of a request for mail, which may be nil. It parses no address, since
+// builds may parse differently. No character that it allows can end an address or a header.
+func ValidateMail(m *musterv1.Mail) error {
+	if m == nil {
+		return nil
+	}
+	isUnknown := func(o musterv1.Mail_Occasion) bool { return o < mailOnBegin || int(o) > mailOccasions }
+	if len(m.Occasions) == 0 || len(m.Occasions) > mailOccasions || slices.ContainsFunc(m.Occasions, isUnknown) {
+		return fmt.Errorf("give 1 to %d occasions that exist", mailOccasions)
+	}
+	if len(m.To) > maxMailRecipients {
+		return fmt.Errorf("%d addresses: give at most %d", len(m.To), maxMailRecipients)
+	}
+	isForbidden := func(r rune) bool {
+		isLetter := ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z')
+		isDigit := '0' <= r && r <= '9'
+		return !isLetter && !isDigit && !strings.ContainsRune("@.-_+'=", r) // a relay may route by % and !
+	}
+	for _, to := range m.To {
+		name, domain, hasDomain := strings.Cut(to, "@")
+		hasParts := name != "" && !strings.Contains(domain, "@") && hasDomain == (domain != "")
+		if !hasParts || len(to) > maxRecipientBytes || strings.ContainsFunc(to, isForbidden) {
+			return fmt.Errorf("%+.80q is not a mail address: give one such as ann@example.org", to)
+		}
+	}
+	return nil
+}
+
+// checkMailOfRoles refuses roles that ask for different mail.
+func checkMailOfRoles(spec *musterv1.JobSpec) *musterv1.Refusal {
+	var first *musterv1.Mail
+	for i, role := range spec.Roles {
+		mail := role.GetWorld().GetMail()
+		first = cmp.Or(first, mail)
+		if mail != nil && !proto.Equal(mail, first) {
+			return invalidJob(roleField(i, "world.mail"),
+				"role %s asks for other mail than an earlier role, but mail is about the whole job: give it once, above the roles", role.Name)
+		}
+	}
+	return nil
+}
+
+// mailOfJob returns the mail that j has asked for; nil if it has not.
+func (j *job) mailOfJob() *musterv1.Mail {
+	for _, role := range j.rec.Spec.Roles {
+		if role.World.Mail != nil {
+			return role.World.Mail
+		}
+	}
+	return nil
+}
+
+// pendingOccasion is an occasion of the present command that is not in its outbox yet.
+type pendingOccasion struct {
+	generation uint64 // of the job, or of a world outside of any job
+	item       *musterv1.Outbox_Item
+}
+
+// noteMailOccasion notes the occasion of an event. The rule that emits the event may be in the
+// middle of a change of the record, so the outbox is written later.
+func (s *State) noteMailOccasion(e *musterv1.Event) {
+	occasion := occasionOf(e)
+	if occasion == musterv1.Mail_OCCASION_UNSPECIFIED || !s.follows(jobsSendMail) {
+		return
+	}
+	generation := e.Generation
+	if occasion == mailOnHang && !s.byGeneration[generation].isFoundHung() {
+		return // the event only warns that a hang would go unnoticed
+	}
+	if w := s.byGeneration[generation]; w != nil && w.rec.Replica != nil {
+		if occasion == mailOnEnd {
+			return
+		}
+		generation = w.rec.Replica.Generation
+	}
+	wanted := s.byGeneration[generation].mailOfWorld()
+	if j := s.jobs.byGeneration[generation]; j != nil {
+		isOfOneTask := j.isArray() && occasion == mailOnRequeue
+		if !isOfOneTask {
+			wanted = j.mailOfJob()
+		}
+	}
+	if wanted != nil {
+		item := &musterv1.Outbox_Item{Occasion: occasion, Number: e.Number}
+		s.entry.occasions = append(s.entry.occasions, pendingOccasion{generation, item})
+	}
+}
+
+// isFoundHung reports whether w, which may be nil, has an announced hang.
+func (w *world) isFoundHung() bool {
+	return w != nil && (w.rec.Stalled.GetNamed() || w.rec.Stalled.GetVerdict() != nil)
+}
+
+// mailOfWorld returns the mail that w has asked for. w may be nil.
+func (w *world) mailOfWorld() *musterv1.Mail {
+	if w == nil {
+		return nil
+	}
+	return w.rec.Spec.GetMail()
+}
+
+// occasionOf returns the occasion that an event shows. Each kind of end is mailOnEnd here.
+func occasionOf(e *musterv1.Event) musterv1.Mail_Occasion {
+	isOfStatus := e.Kind == musterv1.Event_KIND_WORLD_STATUS || e.Kind == musterv1.Event_KIND_JOB
+	switch {
+	case e.Kind == musterv1.Event_KIND_ASSIGNED, isOfStatus && e.Status == musterv1.Status_STATUS_LIVE:
+		return mailOnBegin
+	case e.Kind == musterv1.Event_KIND_STALLED:
+		return mailOnHang
+	case isOfStatus && e.Status == musterv1.Status_STATUS_RESTARTING:
+		return mailOnRequeue
+	case isOfStatus && isFinal(e.Status):
+		return mailOnEnd
+	}
+	return musterv1.Mail_OCCASION_UNSPECIFIED
+}
+
+// fileMail moves the occasions of the present command into their outboxes.
+func (s *State) fileMail() {
+	for _, o := range s.entry.occasions {
+		sender, ok := s.mailSender(o.generation)
+		if !ok {
+			continue // its record was dropped at once
+		}
+		if next := sender.outboxWith(o.item); !proto.Equal(next, sender.outbox) {
+			s.putOutbox(o.generation, next)
+			s.entry.effects.Mail = append(s.entry.effects.Mail, o.generation)
+		}
+	}
+	s.entry.occasions = nil
+}
+
+// mailSender has what the rules on mail need of a job, or of a world outside of any job.
+type mailSender struct {
+	name   string
+	wanted *musterv1.Mail
+	outbox *musterv1.Outbox
+	status musterv1.Status
+	cause  *musterv1.Cause
+}
+
+func (s *State) mailSender(generation uint64) (_ mailSender, ok bool) {
+	if j := s.jobs.byGeneration[generation]; j != nil {
+		sender := mailSender{name: j.name(), wanted: j.mailOfJob(), outbox: j.rec.Outbox, status: j.rec.Condition.Status}
+		if sender.status == musterv1.Status_STATUS_FAILED { // any other job has survived its first cause
+			sender.cause = j.rec.FirstCause
+		}
+		return sender, true
+	}
+	rec := s.worldRecord(generation)
+	return mailSender{rec.GetWorld(), rec.GetSpec().GetMail(), rec.GetOutbox(), rec.GetCondition().GetStatus(), rec.GetFirstCause()}, rec != nil
+}
+
+// outboxWith returns the outbox after an occasion.
+func (m mailSender) outboxWith(item *musterv1.Outbox_Item) *musterv1.Outbox {
+	next := &musterv1.Outbox{}
+	proto.Merge(next, m.outbox)
+	candidates := []musterv1.Mail_Occasion{item.Occasion}
+	switch item.Occasion {
+	case mailOnBegin:
+		if next.HasBegun {
+			return next
+		}
+		next.HasBegun = true
+	case mailOnHang:
+		if next.HasHung {
+			return next
+		}
+		next.HasHung = true
+	case mailOnEnd:
+		candidates = m.occasionsOfEnd()
+	}
+	i := slices.IndexFunc(candidates, func(o musterv1.Mail_Occasion) bool { return slices.Contains(m.wanted.GetOccasions(), o) })
+	if i < 0 {
+		return next
+	}
+	if !slices.ContainsFunc(next.Items, func(due *musterv1.Outbox_Item) bool { return due.Occasion == candidates[i] }) {
+		next.Items = append(next.Items, &musterv1.Outbox_Item{Occasion: candidates[i], Number: item.Number})
+	}
+	return next
+}
+
+// occasionsOfEnd returns the occasions that the end of a job matches, the most specific first.
+func (m mailSender) occasionsOfEnd() []musterv1.Mail_Occasion {
+	hasFailed := m.status == musterv1.Status_STATUS_FAILED
+	hasLostHost := m.status == musterv1.Status_STATUS_STOPPED && whoseFault(m.cause) == theMachine
+	switch {
+	case hasFailed && whoseFault(m.cause) == theTimeLimit:
+		return []musterv1.Mail_Occasion{mailOnTimeLimit, mailOnFail, mailOnEnd}
+	case hasFailed, hasLostHost:
+		return []musterv1.Mail_Occasion{mailOnFail, mailOnEnd}
+	}
+	return []musterv1.Mail_Occasion{mailOnEnd}
+}
+
+// putOutbox stores the outbox of a job or world that has a record.
+func (s *State) putOutbox(generation uint64, outbox *musterv1.Outbox) {
+	if j := s.jobs.byGeneration[generation]; j != nil {
+		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Outbox = outbox })
+		return
+	}
+	s.updateWorldRecord(generation, func(rec *musterv1.WorldRecord) { rec.Outbox = outbox })
+}
+
+// applyMailed removes a mail that the relay has accepted, or that the leader has given up.
+func (s *State) applyMailed(n *musterv1.Notified) *musterv1.Outcome {
+	sender, _ := s.mailSender(n.Generation)
+	i := slices.IndexFunc(sender.outbox.GetItems(), func(item *musterv1.Outbox_Item) bool { return item.Number == n.Position })
+	if i < 0 {
+		return &musterv1.Outcome{} // a retry, or the job was forgotten meanwhile
+	}
+	next := proto.CloneOf(sender.outbox)
+	next.Items = slices.Delete(next.Items, i, i+1)
+	s.putOutbox(n.Generation, next)
+	s.noteLostEvents(sender.name, min(n.Lost, 1), n.Cause)
+	return &musterv1.Outcome{}
+}
+
+// noteLostMail counts the mail in an outbox that is dropped, so that the leader shows an alarm.
+func (s *State) noteLostMail(name string, dropped *musterv1.Outbox) {
+	s.noteLostEvents(name, uint64(len(dropped.GetItems())), "it was forgotten or ran again before its mail was sent")
+}
+
+// fitsOutbox reports whether a stored outbox, which may be nil, is within its bounds.
+func fitsOutbox(o *musterv1.Outbox) bool { return len(o.GetItems()) <= mailOccasions && fits(o, 0) }
