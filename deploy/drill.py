@@ -36,7 +36,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, BinaryIO
 
 # A parked process runs only the imports at the top. A rank repeats this one to report its error.
@@ -102,6 +102,15 @@ def open_nodes() -> list[str]:
             os.close(os.open(node, os.O_RDONLY))
             opened.append(node)
     return sorted(opened)
+
+
+def driver_topology() -> str:
+    """Return the matrix of `nvidia-smi topo -m` without its legend, or "" if there is none."""
+    try:
+        done = subprocess.run(["nvidia-smi", "topo", "-m"], capture_output=True, text=True, errors="replace", timeout=30, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return re.sub(r"\x1b\[[0-9;]*m", "", done.stdout).partition("Legend:")[0].rstrip()
 
 
 def tell_versions() -> None:
@@ -188,6 +197,8 @@ def be_rank(task: str, backend: str, *extras: str) -> None:
             tell("nodes", open_nodes())
         if task != "open":
             train(task, backend)
+        if "topology" in extras and os.environ["RANK"] == "0":
+            tell("topology", driver_topology())
         if "address" in extras:
             tell("address", open_gpu(backend))
     except Exception as error:
@@ -365,6 +376,8 @@ class Pool:
     in_image: bool
     # NCCL's transports between some hosts without the image. Both pools share this.
     plain_transports: dict[str, list[str]]
+    # What driver_topology has returned, by host.
+    driver_topologies: dict[str, str] = field(default_factory=dict)
 
     def free(self, least: int = 1) -> dict[str, int]:
         """Return the number of free GPUs of each host that has enough now."""
@@ -468,9 +481,10 @@ def compare_addresses(job: Job) -> None:
 
 
 def check_gpus(pool: Pool, host: str, count: int) -> str:
-    with neighbours(pool, host, count, "address") as jobs:
+    with neighbours(pool, host, count, "address topology") as jobs:
         for job in jobs:
             compare_addresses(job)
+            pool.driver_topologies[host] = job.told("topology").get(0, "")
     return f"{count} of {count} ranks opened the given GPU"
 
 
@@ -657,6 +671,24 @@ def describe_pool(hosts: list[Any], archive: Archive) -> None:
     archive.append("hosts.json", described)
 
 
+def describe_topologies(hosts: list[Any], of_driver: dict[str, str]) -> Iterator[str]:
+    """Yield the lines that show Muster's view of the GPUs above that of the driver. Equal hosts share them."""
+    names_by_text: dict[str, list[str]] = {}
+    for host in hosts:
+        lines = []
+        for state in host["gpus"]:
+            if where := state["gpu"].get("locality"):
+                socket, node = where.get("socket", "unknown"), where.get("numaNode", "unknown")
+                lines.append(f"GPU {state['gpu']['device']}: socket {socket}, NUMA node {node}, PCIe buses {where['pciePath']}")
+        matrix = of_driver.get(host["name"], "")
+        if lines or matrix:
+            lines = lines or ["Muster has read no positions, so jobs get the first free GPUs."]
+            lines += ["nvidia-smi topo -m:", *matrix.expandtabs().splitlines()] if matrix else []
+            names_by_text.setdefault("\n".join("  " + line for line in lines), []).append(host["name"])
+    for text, names in names_by_text.items():
+        yield f"Topology of {', '.join(names)}:\n{text}"
+
+
 def run_checks(options: argparse.Namespace, hosts: list[Any], archive: Archive) -> bool:
     """Return whether the pool has passed."""
 
@@ -682,6 +714,8 @@ def run_checks(options: argparse.Namespace, hosts: list[Any], archive: Archive) 
             title = f"{name} (image)" if pool.in_image else name
             say(f"{word:4}  {title:21}  {text}")
             words.append(word)
+    for topology in describe_topologies(hosts, pools[0].driver_topologies):
+        say(topology)
     say(f"{words.count('ok')} passed, {words.count('FAIL')} failed, {words.count('skip')} skipped.")
     return "ok" in words and "FAIL" not in words
 

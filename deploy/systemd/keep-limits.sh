@@ -42,5 +42,7 @@ if grep -qs 'populated 1' "$service"/muster-host-*/cgroup.events; then
 	echo "ranks have no limits until the next agent runs: systemd cannot start it otherwise" >&2
 fi
 for group in "$service"/muster-host-* "$service"; do
-	[ ! -d "$group" ] || echo "-cpu -memory -pids" >"$group/cgroup.subtree_control"
+	[ -d "$group" ] || continue
+	echo "-cpu -memory -pids" >"$group/cgroup.subtree_control"
+	! grep -qw cpuset "$group/cgroup.subtree_control" || echo -cpuset >"$group/cgroup.subtree_control"
 done

@@ -130,10 +130,10 @@ func TestAdvice_OnANewTeam(t *testing.T) {
 
 func TestAdvice_OnAMissingCommandOfSlurm(t *testing.T) {
 	t.Parallel()
-	for _, line := range []string{"seff 7", "seff -d 7"} {
+	for _, line := range []string{"sstat 7", "sstat -j 7"} {
 		code, _, errs := muster(t, strings.Fields(line)...)
 		assert.Equal(t, 2, code)
-		assert.Equal(t, "muster: there is no seff as in Slurm; the nearest command is 'muster explain'\n", errs)
+		assert.Equal(t, "muster: there is no sstat as in Slurm; the nearest command is 'muster ps'\n", errs)
 	}
 }
 

@@ -282,6 +282,12 @@ var commandRows = []commandRow{
 		{"waiting", 0, `^$id\|PENDING\|\(JobArrayTaskLimit\)\n$`},
 		{"replica", 0, `^$`},
 	}},
+	{"seff $id", sharedJob, []cell{
+		{wholeJob + "task", 0, `^Job ID: $id\n.*State: RUNNING\n.*CPU Efficiency: [\d.]+% of .*still runs`},
+		{"array", 0, `^Job ID: $id_0\n.*CPU Efficiency.*\nJob ID: $id_1\n.*CPU Efficiency.*has not started`},
+		{"waiting", 0, `^Job ID: $id[^\n]*\n.*State: PENDING\n.*has not started`},
+		{"replica", 1, `there is no job`},
+	}},
 	{"sacct -nXP -j $id -o JobID,State", sharedEndedJob, []cell{
 		{wholeJob + "task waiting", 0, `^$id\|CANCELLED[^\n]*\n$`},
 		{"array", 0, `^$id_0\|CANCELLED.*\n$id_1\|CANCELLED.*\n$id_2\|CANCELLED`},

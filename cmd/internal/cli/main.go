@@ -72,7 +72,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 		hints := commandHint(cmd) + booleanHint(cmd, args) + slurmFlagHint(cmd, err)
 		fmt.Fprintf(errs, "%sSee '%s --help'.\n", hints, cmd.CommandPath())
 	case base.ExitNoAnswer:
-		fmt.Fprintln(errs, "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS.")
+		fmt.Fprintln(errs, c.NoAnswerHint())
 	}
 	return code
 }

@@ -331,6 +331,7 @@ func (s *session) saveAndRestore() {
 func (s *session) teams() {
 	s.command("team set")
 	s.runs("muster team set vision --gpus 64 --max-gpus 128 --weight 2 --default-time 12h --max-time 7d")
+	s.runs("muster team set vision --default-cpus-per-gpu 8 --default-memory-per-gpu 60G --default-memory-per-cpu 4G")
 	s.runs("muster team set vision --max-gpus none")
 	s.command("team list")
 	s.runs("muster team list")

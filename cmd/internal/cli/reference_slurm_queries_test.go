@@ -10,6 +10,8 @@ func (s *session) slurmQueries() {
 	s.runs("muster scancel --name report")
 	s.command("sacct")
 	s.runs("muster sacct -X --name report -o JobName,State,Elapsed")
+	s.command("seff")
+	s.runs("muster seff $(muster sacct -nX --name report -o JobID) | tail -n +3")
 	s.command("sinfo")
 	s.runs("muster sinfo -s")
 	s.command("scontrol")

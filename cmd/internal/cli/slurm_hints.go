@@ -15,7 +15,7 @@ import (
 // commandsForSlurm maps each Slurm command that Muster lacks to Muster's nearest command.
 var commandsForSlurm = map[string]string{
 	"sattach": "logs", "sbcast": "submit --upload", "sshare": "usage", "sreport": "usage",
-	"sprio": "queue", "sstat": "ps", "seff": "explain", "sdiag": "status", "strigger": "watch", "sview": "ui",
+	"sprio": "queue", "sstat": "ps", "sdiag": "status", "strigger": "watch", "sview": "ui",
 }
 
 // flagsForSlurm maps the long name of an sbatch option to the nearest flags of submit.
@@ -29,7 +29,7 @@ var flagsForSlurm = map[string]string{
 	"output": "--log-file", "error": "--error-file", "chdir": "--cwd", "job-name": "--name", "comment": "--label",
 	"dependency": "--after, --after-any, --after-failure or --after-namesakes", "nice": "--priority",
 	"time": "--time", "signal": "--warn", "no-requeue": "--restart never, which is the default",
-	"mail-type": "--notify", "mail-user": "--notify", "wait": "--wait", "test-only": "--dry-run", "wrap": "-- sh -c COMMAND",
+	"wait": "--wait", "test-only": "--dry-run", "wrap": "-- sh -c COMMAND",
 }
 
 const (

@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/node/mail"
 	"muster/cmd/internal/node/metrics"
 	"muster/cmd/internal/node/saves"
 	"muster/fsm"
@@ -99,6 +100,8 @@ type Config struct {
 	Poster http.RoundTripper
 	// PostKeys has the secrets that sign those posts; nil means Keys.
 	PostKeys *tlsconf.Keyring
+	// Mail describes the relay for the mail of jobs; nil means that the node sends none.
+	Mail *mail.Config
 	// Build is called before this node starts to lead, to inject an error. For tests; may be nil.
 	Build func() error
 	// Now replaces time.Now as the wall clock of this node's entries. For tests; may be nil.
@@ -119,6 +122,7 @@ type Node struct {
 	machine  *machine
 	raft     *raftnode.Node
 	system   *system.System
+	mail     *mail.Sender // nil without a relay
 	hub      *session.Hub
 	output   *output.Service
 	archives *archives.Service
@@ -196,17 +200,22 @@ func (n *Node) assemble() {
 	n.system.AskHostsThrough(n.output.Participants) // to diagnose stalled worlds
 	n.archives = n.newArchives()
 	n.machine = &machine{
-		state: fsm.New(), applied: n.system.Applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),
+		state: fsm.New(), applied: n.applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),
 	}
 	n.mux = mux.New(cfg.Listener, tlsconf.Server{Keys: cfg.Keys, Node: cfg.Name, Own: cfg.Own}, n.metrics.Limited)
 	n.server = server.New(server.Config{
 		System: n.system, Sessions: n.hub, Node: n, Output: n.output, Archives: n.archives,
 		Keys: cfg.Keys, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"),
 		Handled: n.metrics.Handled, Limited: n.metrics.Limited, Refused: n.metrics.Denied, AwaitsRestore: n.awaitsRestore,
+		MailDomains: cmp.Or(cfg.Mail, &mail.Config{}).Domains,
 	})
 	n.archives.Bind(n.server.ArchivePeers())
 	n.web = n.newWeb()
-	n.system.OnLeading(n.server.SetLeading)
+	n.mail = mail.New(cfg.Mail, mail.Source{Read: reader{n}.Read, Confirm: n.system.ConfirmMail, Advise: n.server.AdviseView}, cfg.Logger.Named("mail"))
+	n.system.OnLeading(func(leads bool) {
+		n.server.SetLeading(leads)
+		n.mail.SetLeading(leads)
+	})
 	if cfg.Keys != nil {
 		n.system.UseKeys(server.Keys{Keyring: cfg.Keys})
 	}
@@ -300,6 +309,12 @@ func (n *Node) restored() {
 	if n.leading != nil {
 		n.leading.Renew()
 	}
+}
+
+// applied passes on the effects of an entry. It is called with the state's lock held.
+func (n *Node) applied(e fsm.Effects) {
+	n.system.Applied(e)
+	n.mail.Add(e.Mail)
 }
 
 // Time limits of the steps of Close.

@@ -141,6 +141,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 			"one lease, or with 'muster alarm release'", age, b.GetSilent(), b.GetAgents()))
 	}
 	add("notify", "", n.notifyAlarms()...)
+	add("notify", "", n.mail.Alarms()...)
 	if old := state.HeldBackBy; len(old) > 0 {
 		add("upgrade", "", fmt.Sprintf("the rules stay at version %d until %s run a newer binary and the leader changes after that",
 			state.MachineVersion, strings.Join(old, ", ")))

@@ -78,6 +78,29 @@ const maxTimeLimit = 365 * day
 // isNone reports whether a text lifts a limit.
 func isNone(text string) bool { return Word(text) == "none" || isNever(text) }
 
+// OrNone lets a flag for CPUs or memory also take the word none, which means 0.
+type OrNone struct {
+	Value interface {
+		Set(string) error
+		String() string
+		Type() string
+	}
+}
+
+// Set implements pflag.Value.
+func (o OrNone) Set(text string) error {
+	if isNone(text) {
+		text = "0"
+	}
+	return o.Value.Set(text)
+}
+
+// String implements pflag.Value.
+func (o OrNone) String() string { return o.Value.String() }
+
+// Type implements pflag.Value.
+func (o OrNone) Type() string { return o.Value.Type() }
+
 // TimeLimit is a flag for a limit of the running time, in nanoseconds. 0 stands for none.
 type TimeLimit int64
 

@@ -38,7 +38,37 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 			imagesText(h),
 		})
 	}
-	t.Table("HOST STATE SLOTS-USED GPUS-USED LABELS JOBS FAILURES LAST-REPORT REASON CPUS-USED MEMORY-USED OWNERS LIMITS IMAGES", rows)
+	const header = "HOST STATE SLOTS-USED GPUS-USED LABELS JOBS FAILURES LAST-REPORT REASON CPUS-USED MEMORY-USED OWNERS LIMITS IMAGES"
+	titles := strings.Fields(header)
+	notes := slices.Concat(takeRepeatedAdvice(rows, titles, "LIMITS"), takeRepeatedAdvice(rows, titles, "IMAGES"))
+	t.Table(header, rows)
+	for _, note := range notes {
+		t.Line("note: %s", OneLine(note))
+	}
+}
+
+// takeRepeatedAdvice shortens the cells of a column that have the form "word: advice", if several
+// rows have the same one. It returns each advice once, with the names of its hosts.
+func takeRepeatedAdvice(rows [][]string, titles []string, title string) (notes []string) {
+	const maxNamed = 3
+	column := slices.Index(titles, title)
+	hostsOf := map[string][]string{}
+	for _, row := range rows {
+		hostsOf[row[column]] = append(hostsOf[row[column]], row[0])
+	}
+	for _, row := range rows {
+		hosts := hostsOf[row[column]]
+		word, advice, hasAdvice := strings.Cut(row[column], ": ")
+		if !hasAdvice || len(hosts) == 1 {
+			continue
+		}
+		row[column] = word
+		if hosts[0] == row[0] {
+			names := strings.Join(hosts[:min(len(hosts), maxNamed)], ", ") + textIf(len(hosts) > maxNamed, fmt.Sprint(" and ", len(hosts)-maxNamed, " more"))
+			notes = append(notes, fmt.Sprintf("%s of %s: %s", title, names, advice))
+		}
+	}
+	return notes
 }
 
 // hostState returns, for example: alive, lost or cordoned.
@@ -55,6 +85,8 @@ func hostState(h *musterv1.HostView) string {
 	state := h.GetScheduling().GetState()
 	drains := isDrainPlanned || state == musterv1.Scheduling_STATE_DRAINING
 	switch {
+	case h.GetScheduling().GetBackfill():
+		states = append(states, "backfill, drain in "+ageText(h.GetDrainInNs()))
 	case drains && len(h.GetPlaces()) == 0:
 		states = append(states, "drained")
 	case isDrainPlanned:

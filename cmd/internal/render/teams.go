@@ -30,6 +30,8 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 	}
 	stopsIdle := slices.ContainsFunc(teams, func(team *musterv1.TeamView) bool { return team.GetLimits().GetStopIdleAfterNs() != 0 })
 	header += textIf(stopsIdle, " STOP-IDLE-AFTER")
+	hasDefaults := slices.ContainsFunc(teams, func(team *musterv1.TeamView) bool { return fsm.HasDefaultResources(team.GetLimits()) })
+	header += textIf(hasDefaults, " CPUS-PER-GPU MEMORY-PER-GPU MEMORY-PER-CPU")
 	for _, team := range teams {
 		l := team.GetLimits()
 		if l == nil {
@@ -45,6 +47,12 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 		}
 		if stopsIdle {
 			row = append(row, LimitText(l.StopIdleAfterNs))
+		}
+		if hasDefaults {
+			row = append(row,
+				textIf(l.DefaultMilliCpusPerGpu != 0, CPUsText(uint64(l.DefaultMilliCpusPerGpu))),
+				textIf(l.DefaultMemoryBytesPerGpu != 0, MemoryText(l.DefaultMemoryBytesPerGpu)),
+				textIf(l.DefaultMemoryBytesPerCpu != 0, MemoryText(l.DefaultMemoryBytesPerCpu)))
 		}
 		rows = append(rows, row)
 	}

@@ -21,6 +21,9 @@ func Usage(t *Buffer, req *musterv1.UsageRequest, answer *musterv1.UsageResponse
 	if req.GetSinceUnixMs() != 0 {
 		since = UTCText(req.GetSinceUnixMs(), " since 2006-01-02 (UTC)")
 	}
+	if until := req.GetUntilUnixMs(); until != 0 {
+		since = textIf(since != "", UTCText(req.GetSinceUnixMs(), " from 2006-01-02")) + UTCText(until-1, " through 2006-01-02 (UTC)")
+	}
 	if len(answer.GetTotals()) == 0 {
 		if req.GetTeam() != "" {
 			since = " for team " + OneLine(req.GetTeam()) + since

@@ -32,8 +32,8 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	}
 	if r := spec.Resources; r != nil {
 		add(r.Gpus != nil, "GPUs per proc", strconv.Itoa(int(r.GetGpus())))
-		add(r.MilliCpus != 0, "CPUs per proc", CPUsText(uint64(r.MilliCpus)))
-		add(r.MemoryBytes != 0, "Memory per proc", MemoryText(r.MemoryBytes))
+		add(r.MilliCpus != 0 || r.HasDefaultCpus, "CPUs per proc", CPUsText(uint64(r.MilliCpus))+textIf(r.HasDefaultCpus, " (the team's default)"))
+		add(r.MemoryBytes != 0 || r.HasDefaultMemory, "Memory per proc", MemoryText(r.MemoryBytes)+textIf(r.HasDefaultMemory, " (the team's default)"))
 		add(r.MaxProcesses != 0, "Max processes", strconv.Itoa(int(r.MaxProcesses)))
 	}
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))
@@ -70,6 +70,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.ReservedOnly, "Hosts", "only those reserved for it")
 	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
 	add(spec.Notify != "", "Notify", receiverText(spec.Notify))
+	add(spec.Mail != nil, "Mail", mailText(spec.Mail))
 	add(spec.Upload != nil, "Upload", fmt.Sprintf("archive %.6x", spec.Upload.GetHash()))
 	if image := exec.GetImage(); image != nil {
 		add(true, "Image", image.Name)
@@ -87,6 +88,15 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		add(!isImageLogin(exec, v), "Secret variable", v.GetName())
 	}
 	return pairs
+}
+
+// mailText returns, for example: on end, fail, to ann@example.org.
+func mailText(mail *musterv1.Mail) string {
+	var occasions []string
+	for _, occasion := range mail.GetOccasions() {
+		occasions = append(occasions, strings.ToLower(EnumText(occasion, "OCCASION_")))
+	}
+	return "on " + strings.Join(occasions, ", ") + textIf(len(mail.GetTo()) > 0, ", to "+strings.Join(mail.GetTo(), ", "))
 }
 
 // isImageLogin reports whether a secret variable of a program is the login for a registry, which

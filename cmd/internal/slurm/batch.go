@@ -10,8 +10,8 @@ import (
 const Version = "22.05.8"
 
 // Commands lists the Slurm commands that the muster binary acts as when called by their name.
-// seff and sshare only name Muster's nearest command. Without their links, a caller would get the
-// answers of a Slurm that is still installed.
+// sshare only names Muster's nearest command. Without its link, a caller would get the answers of
+// a Slurm that is still installed.
 var Commands = []string{"sacct", "sacctmgr", "salloc", "sbatch", "scancel", "scontrol", "seff", "sinfo", "squeue", "srun", "sshare"}
 
 // CommandsDir is the name of each directory in which a job has the links of Commands.

@@ -11,7 +11,7 @@ import (
 // that confines devices. Three tasks with four GPUs see:
 //
 //	VALUE             TASK 0  TASK 1  TASK 2
-//	none, closest     all     all     all     no task is bound to processors, so no GPU is closer
+//	none, closest     all     all     all     the CPUs of a task do not choose its GPUs
 //	single:2          0       0       1
 //	per_task:2        0,1     2,3     0,1
 //	map_gpu:3*2,1     3       3       1

@@ -51,8 +51,8 @@ var SbatchOptions = sync.OnceValue(func() Options {
 var SrunOptions = sync.OnceValue(func() Options {
 	return slices.Concat(sharedOptions(),
 		Works(`jobid= l|label u|unbuffered K|kill-on-bad-exit[=] W|wait= overlap exact whole r|relative= m|distribution=
-			mpi= E|preserve-env X|disable-status quit-on-interrupt accel-bind= pty`),
-		Site(`cpu-bind|cpu_bind= p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
+			mpi= E|preserve-env X|disable-status quit-on-interrupt accel-bind= pty cpu-bind|cpu_bind=`),
+		Site(`p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
 			slurmd-debug= msg-timeout= compress[=] x11[=]`),
 		Refused("external-launcher", "use --overlap").Unabbreviated(),
 		Refused("wait-for-children", "let the task wait for its children").Unabbreviated(),
@@ -80,7 +80,8 @@ const (
 		SLURM_OVERCOMMIT:overcommit SLURM_OVERLAP:overlap SLURM_WAIT:wait SRUN_CPUS_PER_TASK:cpus-per-task
 		SLURM_NNODES:nodes SLURM_JOB_NUM_NODES:nodes SLURM_NPROCS:ntasks SLURM_NTASKS:ntasks
 		SLURM_NTASKS_PER_NODE:ntasks-per-node SLURM_NTASKS_PER_GPU:ntasks-per-gpu SLURM_GPUS_PER_TASK:gpus-per-task
-		SLURM_GPUS_PER_NODE:gpus-per-node SLURM_GRES:gres SLURM_GPU_BIND:gpu-bind SLURM_HOSTFILE:hostfile`
+		SLURM_GPUS_PER_NODE:gpus-per-node SLURM_GRES:gres SLURM_GPU_BIND:gpu-bind SLURM_HOSTFILE:hostfile
+		SLURM_CPU_BIND:cpu-bind SLURM_CPUS_PER_GPU:cpus-per-gpu`
 )
 
 // SbatchVariables returns the settings of the variables SBATCH_*. lookUp is like os.LookupEnv.

@@ -35,6 +35,8 @@ type Size struct {
 	Overcommit                         bool
 	// Hosts are required, and Excluded are avoided.
 	Hosts, Excluded []string
+	// These mean that ApplyDefaults has set CPUsPerGPU, or one of the amounts of memory.
+	HasDefaultCPUs, HasDefaultMemory bool
 
 	given Settings
 }
@@ -81,6 +83,24 @@ func ReadSize(given Settings) (Size, error) {
 	// Any option with 0 GPUs has set NoGPUs, but another option may ask for some.
 	s.NoGPUs = s.NoGPUs && s.GPUs+s.GPUsPerNode+s.GPUsPerTask == 0
 	return s, nil
+}
+
+// Defaults are those of a team, and 0 if it has none. Memory is in megabytes.
+type Defaults struct{ CPUsPerGPU, MemoryPerGPU, MemoryPerCPU int }
+
+// ApplyDefaults fills in the CPUs and the memory if no option names them. --mem=0 names the memory.
+func (s *Size) ApplyDefaults(d Defaults) {
+	hasGPUs := s.GPUs+s.GPUsPerNode+s.GPUsPerTask+s.TasksPerGPU > 0
+	if hasGPUs && d.CPUsPerGPU > 0 && s.CPUsPerTask+s.CPUsPerGPU == 0 {
+		s.CPUsPerGPU, s.HasDefaultCPUs = d.CPUsPerGPU, true
+	}
+	switch {
+	case slices.ContainsFunc([]string{"mem", "mem-per-cpu", "mem-per-gpu"}, s.given.Has):
+	case hasGPUs && d.MemoryPerGPU > 0:
+		s.MemoryPerGPU, s.HasDefaultMemory = d.MemoryPerGPU, true
+	case d.MemoryPerCPU > 0:
+		s.MemoryPerCPU, s.HasDefaultMemory = d.MemoryPerCPU, true
+	}
 }
 
 // ParseCount reads a whole number from least to maxCount.
@@ -224,6 +244,11 @@ func (s Size) Shortage(share, room Share, whose string) error {
 	case share.GPUs > room.GPUs:
 		return s.Blame("gpus-per-task gres gpus-per-node gpus"+tasks,
 			"GPUs on each node: that needs %d, and %s %d", share.GPUs, whose, room.GPUs)
+	case share.CPUs > room.CPUs && s.HasDefaultCPUs && share.CPUs == share.GPUs*s.CPUsPerGPU:
+		return fmt.Errorf("processors on each node: your team's default of %d for each GPU needs %d, and %s %d; give --cpus-per-gpu",
+			s.CPUsPerGPU, share.CPUs, whose, room.CPUs)
+	case share.CPUs <= room.CPUs && s.HasDefaultMemory:
+		return fmt.Errorf("memory on each node: your team's default needs %dM, and %s %dM; give --mem", share.Memory, whose, room.Memory)
 	case share.CPUs > room.CPUs:
 		return s.Blame("cpus-per-task cpus-per-gpu mincpus"+tasks,
 			"processors on each node: that needs %d, and %s %d", share.CPUs, whose, room.CPUs)

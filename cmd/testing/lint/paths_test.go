@@ -34,7 +34,7 @@ var pathCalls = map[string]int{
 	"machine/local": 13, "machine/local_keepers": 1, "machine/local_run_files": 12, "scratch/cleaner": 6, "scratch/scratch": 5,
 	"statedir/shared": 3, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 4,
 	"images/blobs": 4, "images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 4,
-	"collectives/watch": 4, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
+	"collectives/watch": 4, "cores/topology": 2, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,
 	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
 	"keeper/output/ending": 5, "keeper/output/log": 6, "keeper/output/times": 2,

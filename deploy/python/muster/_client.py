@@ -24,7 +24,7 @@ from ._job_set import JobSet
 from ._job_spec import job_request
 from ._logs import LogLine, Reader
 from ._owner import RankTransport
-from ._resources import Span, duration_ns, limit_ns, since_ms
+from ._resources import Span, default_resources, duration_ns, limit_ns, since_ms
 from ._settings import MoreSettings, Procs, SubmitSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, NUMBER_PROBE, Transport, pauses
 from ._upload import Progress, upload_directory
@@ -516,12 +516,19 @@ class Client:
         """Give a host, or only some of its GPUs, no new work."""
         return self._schedule(host, api.Scheduling.STATE_CORDONED, reason, gpus=gpus)
 
-    def drain(self, host: str, *, reason: str = "", grace: Duration = 0, by: Span | None = None) -> api.ScheduleHostResponse:
-        """Cordon a host, and stop or move the ranks that run there. With by, such as "4h", they have that long to finish or save."""
+    def drain(
+        self, host: str, *, reason: str = "", grace: Duration = 0, by: Span | None = None, backfill: bool = False,
+    ) -> api.ScheduleHostResponse:
+        """Cordon a host, and stop or move the ranks that run there. With by, such as "4h", they have that long to finish or save.
+
+        With backfill, the host still starts jobs that end before then.
+        """
         by_ns = limit_ns("by", by)
+        if backfill and by is None:
+            raise ValueError("cannot drain the host: backfill needs a deadline; give by, such as '48h'")
         if by is not None and not by_ns:  # a server would drain at once
             raise ValueError("cannot drain the host: by is never; give a duration, or cordon it")
-        return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace, by_ns=by_ns)
+        return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace, by_ns=by_ns, backfill=backfill)
 
     def uncordon(self, host: str, *, gpus: Sequence[int | str] | None = None) -> api.ScheduleHostResponse:
         """Give a host new work again, or only return some of its GPUs after a cordon or a fault."""
@@ -529,13 +536,17 @@ class Client:
 
     def _schedule(
         self, host: str, state: int, reason: str = "", grace: Duration = 0, *, gpus: Sequence[int | str] | None = None, by_ns: int = 0,
+        backfill: bool = False,
     ) -> api.ScheduleHostResponse:
         if isinstance(gpus, (str, bytes, int)):
             raise TypeError("cannot change the host: gpus is a single value; give a list, such as [3]")
         host, reason, names = text("host", host), text("reason", reason), [text("gpus", str(gpu)) for gpu in gpus or ()]
         if gpus is not None and not names:
             raise ValueError("cannot change the host: gpus is empty; name a GPU, or give None for the whole host")
-        return self.call(api.ScheduleHostRequest(host=host, state=state, reason=reason, proc_timeout_ns=_ns(grace), gpus=names, by_ns=by_ns))
+        request = api.ScheduleHostRequest(
+            host=host, state=state, reason=reason, proc_timeout_ns=_ns(grace), gpus=names, by_ns=by_ns, backfill=backfill,
+        )
+        return self.call(request)
 
     def queue(self, *worlds: str | int) -> list[api.QueuedWorld]:
         """Return the worlds that wait for hosts, or some of them, in their order and with their reasons.
@@ -550,13 +561,17 @@ class Client:
         names |= {replica.world for job in jobs for replica in _names.worlds_of(job)}  # perhaps more than a request may name
         return [world for world in self.queue() if world.world in names]
 
-    def usage(self, since: date | Span | None = None, *, team: str = "") -> api.UsageResponse:
+    def usage(self, since: date | Span | None = None, *, team: str = "", until: date | None = None) -> api.UsageResponse:
         """Return what worlds have held: totals by team and owner, and days by day and team.
 
         since is a date, a datetime, or a duration before now such as "30d". Its whole day in UTC counts. The default is
-        all 400 days that the cluster keeps.
+        all 400 days that the cluster keeps. until is the first day after the period.
         """
-        return self.call(api.UsageRequest(since_unix_ms=since_ms(since), team=text("team", team)))
+        if until is not None and not isinstance(until, date):
+            raise TypeError(f"cannot use until: {until!r:.40} is not a date; give a datetime.date")
+        if until is not None and since_ms(until) <= since_ms(since):
+            raise ValueError("cannot use until: the period would be empty; give a day after since")
+        return self.call(api.UsageRequest(since_unix_ms=since_ms(since), until_unix_ms=since_ms(until), team=text("team", team)))
 
     def teams(self) -> list[api.TeamView]:
         """Return the teams that have limits or hold something."""
@@ -566,6 +581,8 @@ class Client:
         self, team: str, *, gpus: int | None = None, max_gpus: int | None = None, slots: int | None = None, max_slots: int | None = None,
         weight: int | None = None, default_time: Span | None = None, max_time: Span | None = None, reset: Sequence[str] = (),
         max_gpus_per_user: int | None = None, max_slots_per_user: int | None = None, stop_idle_after: Span | None = None,
+        default_cpus_per_gpu: float | str | None = None, default_memory_per_gpu: float | str | None = None,
+        default_memory_per_cpu: float | str | None = None,
     ) -> api.SetTeamResponse:
         """Change the limits of a team, as an operator without a team. The team keeps all that are not given.
 
@@ -581,7 +598,9 @@ class Client:
             default_time_ns=limit_ns("default_time", default_time), max_time_ns=limit_ns("max_time", max_time),
             stop_idle_after_ns=limit_ns("stop_idle_after", stop_idle_after),
         )
+        limits.MergeFrom(default_resources(default_cpus_per_gpu, default_memory_per_gpu, default_memory_per_cpu))
         fields = [name + "_ns" if name.endswith(("_time", "_after")) else name for name in reset]
+        fields = [name.replace("_cpus_per", "_milli_cpus_per").replace("_memory_per", "_memory_bytes_per") for name in fields]
         return self.call(api.SetTeamRequest(team=text("team", team), limits=limits, reset_fields=fields))
 
     def delete_team(self, team: str) -> api.SetTeamResponse:

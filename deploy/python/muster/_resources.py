@@ -106,6 +106,15 @@ def resources(gpus: int | None, cpus: float | str, memory: float | str, max_proc
     return None if wanted == api.Resources() else wanted
 
 
+def default_resources(cpus_per_gpu: float | str | None, per_gpu: float | str | None, per_cpu: float | str | None) -> api.TeamLimits:
+    """Return the defaults of a team. per_gpu and per_cpu are amounts of memory."""
+    return api.TeamLimits(
+        default_milli_cpus_per_gpu=_milli_cpus(cpus_per_gpu or 0),
+        default_memory_bytes_per_gpu=_bytes(per_gpu or 0),
+        default_memory_bytes_per_cpu=_bytes(per_cpu or 0),
+    )
+
+
 def warning(warn: Warn | None) -> api.TimeWarning | None:
     if warn is None:
         return None

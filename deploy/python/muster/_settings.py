@@ -16,6 +16,7 @@ from . import api
 from ._hosts import host_names
 from ._image import Mounts, to_image
 from ._input import StrPath, text
+from ._mail import to_mail
 from ._resources import Span, Warn, duration_ns, is_never, limit_ns, resources, signal_number, warning
 
 _T = TypeVar("_T")
@@ -65,6 +66,8 @@ class MoreSettings(TypedDict, total=False):
     on_hang: Literal["report", "restart"] | None
     address: str | None
     notify: str | None
+    mail_type: Sequence[str] | str | None
+    mail_user: Sequence[str] | str | None
     lease: Span | None
     report_interval: Span | None
     start_timeout: Span | None
@@ -157,6 +160,7 @@ def upsert_request(world: str, command: Sequence[StrPath], settings: WorldSettin
         finish_within_ns=_positive_ns("finish_within", settings.get("finish_within")),
         address=text("address", settings.get("address") or ""),
         notify=text("notify", settings.get("notify") or ""),
+        mail=to_mail(settings.get("mail_type"), settings.get("mail_user")),
         timeouts=_timeouts(settings),
     )
     if settings.get("hosts") is not None and not spec.hosts:  # an empty result of a search must not mean all hosts

@@ -84,5 +84,12 @@ class Scheduler(unittest.TestCase):
         member.wait("counted", "ended", timeout=PATIENCE)
         self.assertEqual([("vision", "vi")], [(row.team, row.owner) for row in member.usage().totals])
         self.assertEqual([], list(member.usage(date.today() + timedelta(days=3)).totals))
+        self.assertEqual([], list(member.usage(until=date.today() - timedelta(days=3)).totals))
+        self.assertRaisesRegex(TypeError, "until", member.usage, until="2026-04-01")
+        self.assertRaisesRegex(ValueError, "until", member.usage, date(2026, 4, 1), until=date(2026, 3, 1))
+        limits = operator.set_team("vision", default_cpus_per_gpu=8, default_memory_per_gpu="60G", default_memory_per_cpu="4G").team.limits
+        self.assertEqual((8000, 60 << 30), (limits.default_milli_cpus_per_gpu, limits.default_memory_bytes_per_gpu))
+        limits = operator.set_team("vision", reset=["default_cpus_per_gpu", "default_memory_per_gpu"]).team.limits
+        self.assertEqual((0, 0, 4 << 30), (limits.default_milli_cpus_per_gpu, limits.default_memory_bytes_per_gpu, limits.default_memory_bytes_per_cpu))
         operator.delete_team("vision")
         self.assertEqual([], member.teams())

@@ -55,6 +55,8 @@ PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1 --restart all --backoff 0s --give-up-on 3 --hang-after 30s --gpus 0 --max-processes 500": dict(
         restart="all", backoff=0, give_up_on=3, hang_after=30, gpus=0, max_processes=500
     ),
+    "--procs 1 --mail-type fail,BEGIN --mail-user ann,bob@example.org": dict(mail_type="fail,BEGIN", mail_user=["ann", "bob@example.org"]),
+    "--procs 1 --mail-type ALL": dict(mail_type=["ALL"]),
     "--procs 1 --notify http://127.0.0.1:1/unused": dict(notify="http://127.0.0.1:1/unused"),
 }  # fmt: skip
 WITHOUT_PROGRAM: dict[str, dict[str, Any]] = {

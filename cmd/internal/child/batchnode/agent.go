@@ -37,6 +37,8 @@ type Config struct {
 	Attempt     int
 	Rank, Nodes int
 	Own         Node
+	// CPUs has the CPUs to which the node is pinned, ordered by GPU and core; empty if it is not.
+	CPUs []int `json:",omitempty"`
 	// Head is the address at which rank 0 awaits the other nodes. Key authenticates both ends.
 	Head string
 	Key  []byte

@@ -63,6 +63,7 @@ type process struct {
 	files   []*os.File
 	ulimits *proc.Ulimits
 	step    int
+	cpus    proc.CPUs // empty = those of the node
 	// hasTerminal means that files[0] is a terminal, for which the process gets a session.
 	hasTerminal bool
 }
@@ -80,7 +81,9 @@ func (c *children) start(p process) (int, <-chan Status, error) {
 	defer c.mu.Unlock() // so that reap finds the process
 	// The child inherits its umask and limits, so the node takes them on during the fork.
 	restore := p.ulimits.LendKeepingFileLimit()
+	restoreCPUs := p.cpus.Lend()
 	pid, err := syscall.ForkExec(p.path, p.args, attributes)
+	restoreCPUs()
 	restore()
 	if err != nil {
 		return 0, nil, err

@@ -28,6 +28,7 @@ type node struct {
 	batch    slurm.Batch
 	job      job
 	children *children
+	cpus     taskCPUs
 	keeper   keeperChannel
 	duty     *duty
 	secrets  []string // the texts to mask

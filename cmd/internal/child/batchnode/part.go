@@ -116,17 +116,23 @@ func (p *part) workingDirectory() string {
 // startTask starts p.Tasks[local], and reports its exit later. A failed start counts as an exit.
 func (p *part) startTask(local int) {
 	t := &runningTask{part: p, task: p.Tasks[local], tail: &tail{}, pmiEnded: make(chan pmiEnd, 1)}
-	ended, err := t.start(p.taskVariables(local))
+	cpus := p.takeCPUs()
+	ended, err := t.start(p.taskVariables(local), cpus)
 	for _, file := range t.theirs {
 		_ = file.Close()
 	}
 	if err != nil {
+		p.node.cpus.release(cpus)
 		p.complain("error: task %d: %v", t.ID, err)
 		fmt.Fprintln(t.tail, err)
 		t.report(exit{Status: Status{Code: cmp.Or(errnoOf(err), 1)}, Aborts: p.pmi != nil})
 		return
 	}
-	p.exits.Go(func() { t.report(t.awaitExit(ended)) })
+	p.exits.Go(func() {
+		end := t.awaitExit(ended)
+		p.node.cpus.release(cpus)
+		t.report(end)
+	})
 }
 
 // obey applies the input, signals and barriers that srun sends. When the stream ends, it kills the

@@ -18,7 +18,8 @@ import (
 //     are spread evenly, and numbered node by node.
 //   - A task sees all GPUs that the step has on its node. Those are the job's, unless the step asks
 //     for some.
-//   - --cpus-per-task implies --exact. Without it, a task of an exact step holds one processor.
+//   - --cpus-per-task implies --exact. Without it, a task of an exact step holds one processor, or
+//     the step holds the job's --cpus-per-gpu for each of its GPUs.
 //
 // For example, --ntasks=5 in a job of two nodes runs the tasks 0 to 2 on the first node, and 3 and
 // 4 on the second. With a cyclic distribution, the first node runs 0, 2 and 4 instead.
@@ -31,6 +32,8 @@ type plan struct {
 	tasks    []int
 	isCyclic bool
 	isExact  bool
+	// bindsCPUs gives each task its own part of the CPUs, see cpus.go.
+	bindsCPUs bool
 	// seesAllGPUs means that no option counts GPUs, so the step sees all that the job holds.
 	seesAllGPUs bool
 	binding     slurm.GPUBinding
@@ -57,6 +60,8 @@ func planStep(given slurm.Settings, j *job) (p plan, err error) {
 		return p, err
 	}
 	p.isExact = !given.Has("whole") && (given.Has("exact") || given.Has("exclusive") || given.Has("cpus-per-task"))
+	p.inheritCPUsPerGPU(given, j.Nodes[0].Room)
+	p.readCPUBinding(given)
 	wantsOwnGPUs := (hasGPUFlags && !p.size.NoGPUs) || p.size.GPUsPerTask > 0
 	wantsOwnRoom := p.isExact || wantsOwnGPUs
 	p.want.Overlaps = given.Has("overlap") || !wantsOwnRoom
@@ -88,6 +93,25 @@ func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 		s.TasksPerGPU = 0 // it only binds, since the number of tasks is settled
 	}
 	return err
+}
+
+// inheritCPUsPerGPU limits the --cpus-per-gpu that a step has from its job. The step's own
+// --cpus-per-task wins, and a job on whole hosts may have more GPUs than it has asked for.
+func (p *plan) inheritCPUsPerGPU(given slurm.Settings, room slurm.Share) {
+	switch {
+	case given.IsTyped("cpus-per-gpu"):
+	case given.Has("cpus-per-task"):
+		p.size.CPUsPerGPU = 0
+	default:
+		p.size.CPUsPerGPU = min(p.size.CPUsPerGPU, room.CPUs/max(room.GPUs, 1))
+	}
+}
+
+// readCPUBinding decides whether tasks get CPUs of their own. Maps and masks of CPUs are ignored.
+func (p *plan) readCPUBinding(given slurm.Settings) {
+	value := strings.ToLower(given.Value("cpu-bind"))
+	saysNone := func(word string) bool { return word == "none" || word == "no" }
+	p.bindsCPUs = !p.size.Overcommit && !slices.ContainsFunc(strings.Split(value, ","), saysNone)
 }
 
 // findCandidates decides which nodes the step must have, and from which others the head may choose.

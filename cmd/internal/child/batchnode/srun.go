@@ -295,7 +295,7 @@ func (s *srun) launch(jobName string) error {
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
 		Env: s.variableChanges(nodes), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
 		Container: s.container, Workdir: s.workdir, Landing: s.job.landingOfStep(s.dir),
-		Window: s.window, IsBesideScript: s.grant.IsBesideScript,
+		Window: s.window, IsBesideScript: s.grant.IsBesideScript, BindsCPUs: s.plan.bindsCPUs,
 	}
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)

@@ -30,7 +30,7 @@ type runningTask struct {
 	pmiEnded chan pmiEnd
 }
 
-func (t *runningTask) start(env variables) (<-chan Status, error) {
+func (t *runningTask) start(env variables, cpus proc.CPUs) (<-chan Status, error) {
 	if err := t.openFiles(); err != nil {
 		return nil, err
 	}
@@ -45,6 +45,7 @@ func (t *runningTask) start(env variables) (<-chan Status, error) {
 		return nil, err
 	}
 	child.files = t.theirs
+	child.cpus = cpus
 	child.hasTerminal = t.hasTerminal()
 	pid, ended, err := t.node.children.start(child)
 	if err != nil {

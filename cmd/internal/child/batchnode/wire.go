@@ -164,8 +164,10 @@ type launch struct {
 	Ulimits *proc.Ulimits
 	// CPUs and GPUs are the step's share of the node.
 	CPUs, GPUs int
-	Streams    streams
-	MPI        mpiOptions
+	// BindsCPUs divides those CPUs among the tasks, see cpus.go.
+	BindsCPUs bool `json:",omitempty"`
+	Streams   streams
+	MPI       mpiOptions
 	// Container is nil unless the step has its own. Workdir replaces Dir inside any container.
 	Container *stepContainer `json:",omitempty"`
 	Workdir   string         `json:",omitempty"`

@@ -116,8 +116,12 @@ func (g *guard) memoryBreach() string {
 	if !ranOut {
 		return ""
 	}
+	limit := mebibytes(g.group.MemoryBytes)
+	if g.group.HasDefaultMemory {
+		limit += " (your team's default)"
+	}
 	return fmt.Sprintf("%sthe limit is %s, and the peak was %s; raise --memory", outOfMemory,
-		mebibytes(g.group.MemoryBytes), mebibytes(cmp.Or(g.group.KernelPeak(), g.group.MemoryBytes)))
+		limit, mebibytes(cmp.Or(g.group.KernelPeak(), g.group.MemoryBytes)))
 }
 
 func mebibytes(bytes uint64) string { return fmt.Sprintf("%.0f MiB", float64(bytes)/(1<<20)) }

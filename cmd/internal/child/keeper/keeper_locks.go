@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"sync"
@@ -9,20 +10,28 @@ import (
 	"muster/cmd/internal/child/keeper/shm"
 )
 
-// lockPortAndTemp protects the port of a program from other agents, and its directories from agents
-// and cleaners of /tmp. It ignores errors, since the agent holds locks of its own.
-func lockPortAndTemp(s Spec) (unlock func()) {
+// lockResources protects the port and the CPUs of a program from other agents, and its directories
+// from agents and cleaners of /tmp. It ignores errors, since the agent holds locks of its own.
+func lockResources(s Spec) (unlock func()) {
 	release := NewHold(s).keepFresh()
-	if s.Port == 0 {
-		return release
+	var names []string
+	if s.Port != 0 {
+		names = append(names, PortLock(s.Port))
 	}
-	lock, err := LockName(PortLock(s.Port))
-	if err != nil {
-		return release
+	for _, cpu := range s.ownGroup().PinnedTo() {
+		names = append(names, CPULock(cpu))
+	}
+	var locks []io.Closer
+	for _, name := range names {
+		if lock, err := LockName(name); err == nil {
+			locks = append(locks, lock)
+		}
 	}
 	return func() {
 		release()
-		_ = lock.Close()
+		for _, lock := range locks {
+			_ = lock.Close()
+		}
 	}
 }
 

@@ -110,7 +110,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 			k.spec.Env = append(k.spec.Env, exception.variable())
 		}
 	}
-	unlock := lockPortAndTemp(k.spec)
+	unlock := lockResources(k.spec)
 	finishScratch := k.spec.Scratch.protect(k.spec)
 
 	// Start the program. It inherits the settings that the keeper has at that moment.

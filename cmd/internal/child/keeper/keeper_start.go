@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"muster/cmd/internal/sys/exe"
+	"muster/cmd/internal/sys/proc"
 	"muster/cmd/internal/sys/userpath"
 )
 
@@ -145,6 +146,8 @@ func (k *process) forkExec(path string, args []string, attributes *syscall.ProcA
 			return 0, errLate
 		}
 		defer k.spec.Ulimits.Lend()() // the child inherits the limits
+		// The affinity is also needed with a cpuset, which some kernels ignore in CLONE_INTO_CGROUP.
+		defer proc.CPUs(k.spec.Group.PinnedTo()).Lend()()
 		return syscall.ForkExec(path, args, attributes)
 	})
 }

@@ -171,6 +171,9 @@ func isOwn(dir *os.File) bool {
 // agent's own lock would end with the agent.
 func PortLock(port uint32) string { return fmt.Sprintf("@muster-port-%d-kept", port) }
 
+// CPULock returns the abstract socket that a keeper binds while its program is pinned to a CPU.
+func CPULock(cpu int) string { return fmt.Sprintf("@muster-cpu-%d-kept", cpu) }
+
 // LockName binds an abstract socket, whose name begins with @. It fails if another socket has it.
 func LockName(name string) (io.Closer, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)

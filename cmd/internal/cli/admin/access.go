@@ -121,9 +121,15 @@ func invite(
 	if err != nil {
 		return err
 	}
+	teams, _ := cluster.Teams(ctx, &musterv1.TeamsRequest{}) // only for a note
+	hasNewTeam := req.Grant.Team != "" && teams != nil && isNewTeam(ctx, cluster, teams, req.Grant.Team)
 	answer, err := cluster.Invite(ctx, req)
 	if err != nil {
 		return err
+	}
+	if hasNewTeam {
+		fmt.Fprintf(cmd.ErrOrStderr(), "muster: note: team %s is new, and has no limits and no other members; "+
+			"if the name is wrong, repeat this command with the right one\n", req.Grant.Team)
 	}
 	rulesVersion := status.GetState().GetMachineVersion()
 	hasOldRules := rulesVersion != 0 && rulesVersion < fsm.CredentialsExpireByDate
@@ -182,12 +188,20 @@ func newAccessRevoke(c *base.Globals) *cobra.Command {
 		Use:   "revoke NAME",
 		Short: "Revoke an identity",
 		Long: `Revoke an identity, or all that have used the invitation of that name. Their sessions end on all
-nodes. Their hosts count as lost, and leave the pool.`,
+nodes. Their hosts count as lost, and leave the pool. Their jobs go on; those of NAME are listed.`,
 		Example: "  muster access revoke ann",
 		Args:    base.ExactArgs("one name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			return base.Request(c, cmd, (*client.Cluster).Revoke, req, func(t *render.Buffer, a *musterv1.RevokeResponse) {
+			var remaining *musterv1.ListJobsResponse
+			revoke := func(cluster *client.Cluster, ctx context.Context, req *musterv1.RevokeRequest) (*musterv1.RevokeResponse, error) {
+				answer, err := cluster.Revoke(ctx, req)
+				if err == nil { // the revocation has succeeded, even if the listing fails
+					remaining, _ = cluster.ListJobs(ctx, &musterv1.ListJobsRequest{Owner: req.Name, Brief: true})
+				}
+				return answer, err
+			}
+			return base.Request(c, cmd, revoke, req, func(t *render.Buffer, a *musterv1.RevokeResponse) {
 				subject := req.Name + " is"
 				if a.GetRevoked() > 1 {
 					subject = fmt.Sprintf("%s and %s are", req.Name, render.Plural(a.GetRevoked()-1, "other"))
@@ -199,11 +213,35 @@ nodes. Their hosts count as lost, and leave the pool.`,
 				for _, note := range a.GetNotes() {
 					t.Line("%s", render.OneLine(note))
 				}
+				printRemainingJobs(t, req.Name, remaining.GetJobs())
 			})
 		},
 	}
 	flagdef.Bool(cmd, &req.AllBelow, "all-below", false, "also revoke the identities that it has invited, directly or through others")
 	return cmd
+}
+
+// printRemainingJobs names the living jobs of a revoked identity.
+func printRemainingJobs(t *render.Buffer, owner string, jobs []*musterv1.JobSummary) {
+	const maxNamed = 10
+	if len(jobs) == 0 {
+		return
+	}
+	var names []string
+	var gpus, waitingTasks uint32
+	for _, job := range jobs {
+		names = append(names, job.Job)
+		waitingTasks += job.Parts.GetWaiting()
+		if job.Status != musterv1.Status_STATUS_PENDING {
+			gpus += job.Gpus
+		}
+	}
+	if more := len(names) - maxNamed; more > 0 {
+		names = append(names[:maxNamed], fmt.Sprint("and ", more, " more"))
+	}
+	t.Line("%s still has %s, with %s in use and %s: %s.", owner, render.Plural(uint32(len(jobs)), "job"),
+		render.Plural(gpus, "GPU"), render.Plural(waitingTasks, "waiting task"), strings.Join(names, ", "))
+	t.Line("They go on until 'muster cancel JOB' ends them; 'muster jobs --owner %s' lists them.", owner)
 }
 
 func newAccessCA(c *base.Globals) *cobra.Command {

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
@@ -17,6 +19,7 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/input"
 )
 
 // scheduleFlags are the flags of cordon, uncordon and drain.
@@ -33,10 +36,15 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	req := &musterv1.ScheduleHostRequest{}
 	f := &scheduleFlags{verb: verb, request: req}
 	cmd := &cobra.Command{
-		Use:     verb + " HOST",
+		Use:     verb + " HOST…",
 		Example: "  muster " + verb + " node-c",
-		Args:    base.ExactArgs("one host"),
-		RunE:    func(cmd *cobra.Command, args []string) error { return f.run(c, cmd, args[0]) },
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return base.ExactArgs("one host")(cmd, args)
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(c, cmd, args) },
 	}
 	switch verb {
 	case "cordon":
@@ -61,6 +69,7 @@ The command waits until nothing runs on the host, without a time limit unless --
 			"time for each rank to exit before it is killed (default: the job's)")
 		flagdef.Bool(cmd, &f.noWait, "no-wait", false, "return without waiting for the ranks to end")
 	}
+	cmd.Long += "\n\nHOST may be a list, such as 'gpu[1-6]' or gpu1,gpu4. If one of its hosts is unknown, nothing changes."
 	if verb != "drain" {
 		cmd.Example += "\n  muster " + verb + " node-c --gpu 3"
 		flagdef.Names(cmd, &req.Gpus, "gpu", nil, "single GPUs instead of the whole host, by their numbers or names")
@@ -74,40 +83,129 @@ The command waits until nothing runs on the host, without a time limit unless --
 	return cmd
 }
 
-// run checks the flags and sends the request.
-func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, host string) error {
-	req := f.request
+// scheduled is the result for one host.
+type scheduled struct {
+	Host   string     `json:"host"`
+	Answer render.API `json:"answer"`
+
+	answer *musterv1.ScheduleHostResponse
+	text   string
+}
+
+// run checks the flags, and sends a request for each host. It waits for drains only after it has
+// begun all of them.
+func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, args []string) error {
 	if f.grace < 0 {
 		return parse.Usagef("--grace %v: give a duration above 0", f.grace)
 	}
-	if cmd.Flags().Changed("gpu") && len(req.Gpus) == 0 {
+	if cmd.Flags().Changed("gpu") && len(f.request.Gpus) == 0 {
 		return parse.Usagef("--gpu is empty: name a GPU, or omit the flag for the whole host")
 	}
-	req.Host = host
-	req.ProcTimeoutNs = int64(f.grace)
+	hosts, err := expandHosts(args)
+	if err != nil {
+		return err
+	}
+	f.request.ProcTimeoutNs = int64(f.grace)
 	return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
-		answer, err := cluster.ScheduleHost(requestCtx, req)
+		if err := checkHostsExist(requestCtx, cluster, hosts); err != nil {
+			return err
+		}
+		results, err := f.send(ctx, c.Timeout, cluster, hosts)
 		if err != nil {
 			return err
 		}
-		if req.ByNs != 0 { // With --by the drain begins later, so there is nothing to wait for.
-			return printPlannedDrain(c.Printer(cmd), host, answer)
+		for _, r := range results {
+			r.text, err = f.finish(ctx, cmd, cluster, r.Host, r.answer)
+			if err != nil {
+				return err
+			}
 		}
-		return f.finish(ctx, c, cmd, cluster, answer)
+		write := func(t *render.Buffer) {
+			for _, r := range results {
+				t.Line("%s", r.text)
+			}
+		}
+		if isList := len(args) > 1 || hosts[0] != args[0]; isList {
+			return c.Printer(cmd).Value(map[string]any{"hosts": results}, write)
+		}
+		return c.Printer(cmd).Message(results[0].answer, write)
 	})
 }
 
-// finish waits for the end of a drain, unless --no-wait is given. Then it prints the state of the
-// host, and the worlds that stop or move.
+// expandHosts returns the hosts that the arguments name, each once.
+func expandHosts(args []string) (hosts []string, _ error) {
+	if len(args) == 1 && !strings.ContainsAny(args[0], "[,") {
+		return args, nil // the cluster explains a wrong name
+	}
+	all, err := input.Hosts(strings.Join(args, ","))
+	if err != nil {
+		return nil, parse.Usagef("the list of hosts: %w", err)
+	}
+	if len(all) == 0 {
+		return nil, parse.Usagef("the list of hosts is empty: give names, such as 'gpu[1-6]'")
+	}
+	isSeen := map[string]bool{}
+	for _, host := range all {
+		if !isSeen[host] {
+			hosts = append(hosts, host)
+		}
+		isSeen[host] = true
+	}
+	return hosts, nil
+}
+
+// checkHostsExist keeps a list with a misspelled name from taking effect in part.
+func checkHostsExist(ctx context.Context, cluster *client.Cluster, hosts []string) error {
+	const maxNamesInRequest = 1000
+	if len(hosts) == 1 {
+		return nil
+	}
+	for names := range slices.Chunk(hosts, maxNamesInRequest) {
+		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: names})
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			if !slices.ContainsFunc(answer.Hosts, func(h *musterv1.HostView) bool { return h.Name == name }) {
+				return fmt.Errorf("there is no host %.80q, so no host was changed: `muster hosts` lists them", name)
+			}
+		}
+	}
+	return nil
+}
+
+// send sends the request for each host, and ends at the first error.
+func (f *scheduleFlags) send(ctx context.Context, timeout time.Duration, cluster *client.Cluster, hosts []string) (results []*scheduled, _ error) {
+	for i, host := range hosts {
+		req := proto.CloneOf(f.request)
+		req.Host = host
+		requestCtx, cancel := context.WithTimeout(ctx, timeout)
+		answer, err := cluster.ScheduleHost(requestCtx, req)
+		cancel()
+		if err != nil && i > 0 {
+			err = fmt.Errorf("host %s: %w; the hosts before it in the list were changed", host, err)
+		}
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, &scheduled{Host: host, Answer: render.API{Message: answer}, answer: answer})
+	}
+	return results, nil
+}
+
+// finish waits for the end of a drain, unless --no-wait or --by is given. Then it describes the
+// state of the host, and the worlds that stop or move.
 func (f *scheduleFlags) finish(
-	ctx context.Context, c *base.Globals, cmd *cobra.Command, cluster *client.Cluster,
-	answer *musterv1.ScheduleHostResponse,
-) error {
+	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, host string, answer *musterv1.ScheduleHostResponse,
+) (string, error) {
+	if f.request.ByNs != 0 {
+		return describePlannedDrain(f.request, host, answer), nil
+	}
 	state := fsm.SchedulingName(answer.GetScheduling().GetState())
 	stopVerb, moveVerb := "Stopping", "Moving"
 	if f.request.State == musterv1.Scheduling_STATE_DRAINING && !f.noWait {
-		if err := waitDrained(ctx, cluster, f.request.Host, answer.GetOperation(), cmd.ErrOrStderr()); err != nil {
-			return err
+		if err := waitDrained(ctx, cluster, host, answer.GetOperation(), cmd.ErrOrStderr()); err != nil {
+			return "", err
 		}
 		state = "drained"
 		stopVerb, moveVerb = "Stopped", "Moved"
@@ -117,27 +215,27 @@ func (f *scheduleFlags) finish(
 	if !cmd.Flags().Changed("state-dir") {
 		stopped, moved = splitDrained(ctx, cluster, answer.GetWorlds())
 	}
-	text := f.hostSentence(state)
+	text := f.hostSentence(host, state)
 	if len(stopped) > 0 {
 		text += fmt.Sprintf(" %s: %s.", stopVerb, strings.Join(stopped, ", "))
 	}
 	if len(moved) > 0 {
 		text += fmt.Sprintf(" %s: %s.", moveVerb, strings.Join(moved, ", "))
 	}
-	return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("%s", text) })
+	return text, nil
 }
 
-// hostSentence describes the new state of the host, or that of its GPUs if --gpu is given.
-func (f *scheduleFlags) hostSentence(state string) string {
+// hostSentence describes the new state of a host, or that of its GPUs if --gpu is given.
+func (f *scheduleFlags) hostSentence(host, state string) string {
 	gpus := strings.Join(f.request.Gpus, ", ")
 	if gpus == "" {
-		return fmt.Sprintf("Host %s is %s.", f.request.Host, state)
+		return fmt.Sprintf("Host %s is %s.", host, state)
 	}
 	gpuState := "in service"
 	if f.verb == "cordon" {
 		gpuState = "out"
 	}
-	return fmt.Sprintf("Host %s has GPU %s %s.", f.request.Host, gpus, gpuState)
+	return fmt.Sprintf("Host %s has GPU %s %s.", host, gpus, gpuState)
 }
 
 // splitDrained divides the worlds of a drained host. Worlds with a restart policy move to other

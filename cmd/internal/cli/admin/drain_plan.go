@@ -11,7 +11,6 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
-	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -25,8 +24,11 @@ func addByAndStateDir(c *base.Globals, cmd *cobra.Command, req *musterv1.Schedul
 With --by, the command cordons the host and returns at once. The drain begins after that time, unless
 uncordon or cordon withdraws it. Until then all jobs go on. One that restarts and reports saves moves
 at the end of a save: the next one if other hosts have room, and else its last before the drain. It
-stays if its time limit ends before the drain.`
-	cmd.Example += "\n  muster drain node-c --by 4h"
+stays if its time limit ends before the drain.
+
+With --backfill, the host still starts jobs whose time limit and grace end before the drain.`
+	cmd.Example += "\n  muster drain node-c --by 4h\n  muster drain node-c --by 48h --backfill"
+	flagdef.Bool(cmd, &req.Backfill, "backfill", false, "with --by, still start the jobs that end before the drain")
 	flagdef.Duration(cmd, &by, "by", 0, "time for jobs to finish or to save before the drain begins")
 	flagdef.Directory(cmd, &stateDir, "state-dir", "", "state directory of an agent on this machine, "+
 		"to drain its host with its credential; HOST is then optional")
@@ -41,6 +43,9 @@ stays if its time limit ends before the drain.`
 		req.ByNs = int64(by)
 		if by < 0 || by > 365*24*time.Hour {
 			return parse.Usagef("--by %v: give 0 to a year", by)
+		}
+		if req.Backfill && by == 0 {
+			return parse.Usagef("--backfill needs a deadline: add --by, such as --by 48h")
 		}
 		if stateDir != "" {
 			c.Access = AgentAccess(stateDir, c.Access.Insecure)
@@ -77,13 +82,16 @@ func ownHost(c *base.Globals, cmd *cobra.Command) (name string, err error) {
 	return name, err
 }
 
-// printPlannedDrain prints the answer to drain --by.
-func printPlannedDrain(p render.Printer, host string, answer *musterv1.ScheduleHostResponse) error {
-	return p.Message(answer, func(t *render.Buffer) {
-		if answer.GetScheduling().GetDrainByNs() != 0 {
-			t.Line("Host %s is cordoned, and its drain begins in %v.", host, time.Duration(answer.GetDrainInNs()))
-		} else {
-			t.Line("Host %s is draining already.", host)
-		}
-	})
+// describePlannedDrain describes the answer to drain --by.
+func describePlannedDrain(req *musterv1.ScheduleHostRequest, host string, answer *musterv1.ScheduleHostResponse) string {
+	plan, left := answer.GetScheduling(), time.Duration(answer.GetDrainInNs())
+	switch {
+	case plan.GetDrainByNs() == 0:
+		return fmt.Sprintf("Host %s is draining already.", host)
+	case plan.GetBackfill():
+		return fmt.Sprintf("Host %s takes only jobs that end before its drain, which begins in %v.", host, left)
+	case req.Backfill:
+		return fmt.Sprintf("Host %s was cordoned and stays so, without backfill. Its drain begins in %v.", host, left)
+	}
+	return fmt.Sprintf("Host %s is cordoned, and its drain begins in %v.", host, left)
 }

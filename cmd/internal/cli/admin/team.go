@@ -35,6 +35,8 @@ type teamFlags struct {
 	gpus, maxGPUs, slots, maxSlots, weight parse.Amount
 	userGPUs, userSlots                    parse.Amount
 	defaultTime, maxTime, stopIdleAfter    parse.TimeLimit
+	cpusPerGPU                             parse.CPUs
+	memoryPerGPU, memoryPerCPU             parse.Memory
 }
 
 func newTeamSet(c *base.Globals) *cobra.Command {
@@ -52,11 +54,15 @@ The jobs of a team may hold --gpus together. Preemptible jobs may borrow idle GP
 The jobs of one user may hold --max-gpus-per-user together, preemptible or not.
 Running jobs go on if you lower a limit.
 
+The defaults for CPUs and memory apply to new jobs that name none, and are enforced like their own
+requests. A rank without CPUs counts as one CPU.
+
 --stop-idle-after stops a job once all its GPUs have been at 0 % for that long, also one that runs
 already. Each task of an array counts alone. A GPU whose use is unknown is never idle.
 
 Once a team has limits, the queue prefers the teams and users with the least recent usage.`,
 		Example: `  muster team set vision --gpus 64 --max-gpus 128 --weight 2 --default-time 12h --max-time 7d
+  muster team set vision --default-cpus-per-gpu 8 --default-memory-per-gpu 60G --default-memory-per-cpu 4G
   muster team set vision --max-gpus none`,
 		Args: oneTeam,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -96,6 +102,10 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 	flags.Var(&f.defaultTime, "default-time", "time limit of new jobs without --time (default: unchanged, at first --max-time)")
 	flags.Var(&f.maxTime, "max-time", "greatest time limit of a job (default: unchanged)")
 	flags.Var(&f.stopIdleAfter, "stop-idle-after", "time after which a job with only idle GPUs is stopped (default: unchanged, at first none)")
+	flags.Var(parse.OrNone{Value: &f.cpusPerGPU}, "default-cpus-per-gpu", "CPUs for each GPU of new jobs that name no CPUs (default: unchanged, at first none)")
+	flags.Var(parse.OrNone{Value: &f.memoryPerGPU}, "default-memory-per-gpu", "memory for each GPU of new jobs that name no memory (default: unchanged, at first none)")
+	flags.Var(parse.OrNone{Value: &f.memoryPerCPU}, "default-memory-per-cpu",
+		"memory for each CPU of such jobs, unless --default-memory-per-gpu applies (default: unchanged, at first none)")
 	return cmd
 }
 
@@ -107,12 +117,16 @@ func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamR
 		Slots: f.slots.Value, MaxSlots: f.maxSlots.Value, MaxSlotsPerUser: f.userSlots.Value,
 		DefaultTimeNs: int64(f.defaultTime), MaxTimeNs: int64(f.maxTime),
 		StopIdleAfterNs: int64(f.stopIdleAfter),
+
+		DefaultMilliCpusPerGpu:   uint32(f.cpusPerGPU),
+		DefaultMemoryBytesPerGpu: uint64(f.memoryPerGPU),
+		DefaultMemoryBytesPerCpu: uint64(f.memoryPerCPU),
 	}}
 	if f.weight.Value != nil {
 		req.Limits.Weight = *f.weight.Value
 	}
 	// For example, the flag max-time sets the field max_time_ns.
-	fieldOf := strings.NewReplacer("-time", "_time_ns", "-after", "_after_ns", "-", "_").Replace
+	fieldOf := strings.NewReplacer("-time", "_time_ns", "-after", "_after_ns", "-cpus", "_milli_cpus", "-memory", "_memory_bytes", "-", "_").Replace
 	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		if flag.Changed && flag.Name != "help" {
 			req.ResetFields = append(req.ResetFields, fieldOf(flag.Name))

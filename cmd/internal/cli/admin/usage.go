@@ -17,7 +17,7 @@ import (
 
 func NewUsage(c *base.Globals) *cobra.Command {
 	req := &musterv1.UsageRequest{}
-	var since string
+	var since, until string
 	cmd := &cobra.Command{
 		Use:   "usage",
 		Short: "Show GPU hours and slot hours by team and user",
@@ -26,15 +26,16 @@ between a failure and the next time that the job was live. GPU-BUSY is the share
 in which the GPUs computed. The table has it once a host has reported samples.
 
 The cluster keeps usage for 400 days, also of deleted jobs. It counts by days in UTC, so the first
-day counts whole. With -o csv, the table is for spreadsheets; -o json also has each day.`,
+day counts whole. The day of --until is not included.
+With -o csv, the table is for spreadsheets; -o json also has each day.`,
 		Example: `  muster usage --since 30d
+  muster usage --since 2026-03-01 --until 2026-04-01
   muster usage --since 2026-03-01 --team vision -o csv > usage.csv`,
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{base.PrintsCSV: "yes"},
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			req.SinceUnixMs, err = parse.Since(since, time.Now())
-			if err != nil {
-				return parse.Usagef("--since %q: %w", since, err)
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := setPeriod(req, since, until, time.Now()); err != nil {
+				return err
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 				answer, err := cluster.Usage(ctx, req)
@@ -52,8 +53,32 @@ day counts whole. With -o csv, the table is for spreadsheets; -o json also has e
 			})
 		},
 	}
-	flagdef.Text(cmd, &since, "since", "30d", "length of the period until now, or its first day, such as 2026-03-01, or all")
+	flagdef.Text(cmd, &since, "since", "30d", "length of the period, or its first day, such as 2026-03-01, or all")
+	flagdef.Text(cmd, &until, "until", "", "first day after the period, such as 2026-04-01 (default: now)")
 	flagdef.Text(cmd, &req.Team, "team", "", "team whose usage is shown (default: all that you may see)")
 	flagdef.Bool(cmd, &req.Stale, "stale", false, base.StaleUsage)
 	return cmd
+}
+
+// setPeriod reads --since and --until. A length in --since counts back from --until.
+func setPeriod(req *musterv1.UsageRequest, since, until string, now time.Time) (err error) {
+	req.SinceUnixMs, err = parse.Since(since, now)
+	if err != nil {
+		return parse.Usagef("--since %q: %w", since, err)
+	}
+	if until == "" {
+		return nil
+	}
+	end, _, err := parse.Time(until, now)
+	if err != nil {
+		return parse.Usagef("--until %q: give the first day after the period, such as 2026-04-01", until)
+	}
+	req.UntilUnixMs = end.UnixMilli()
+	if length, err := parse.Duration(since); err == nil {
+		req.SinceUnixMs = max(end.Add(-length).UnixMilli(), 0)
+	}
+	if req.UntilUnixMs <= req.SinceUnixMs {
+		return parse.Usagef("--until %q: give a day after --since, since the period ends when that day begins", until)
+	}
+	return nil
 }

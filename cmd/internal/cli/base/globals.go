@@ -127,6 +127,18 @@ func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error
 	return muster, err
 }
 
+// ConfiguredClient returns a client if a flag, a variable or a login names servers, and else nil.
+// It is for commands that also work without a cluster.
+func (c *Globals) ConfiguredClient() *client.Client {
+	cfg := c.Access
+	cfg.Servers, _ = c.ServerList()
+	muster, err := client.New(cfg)
+	if err != nil {
+		return nil
+	}
+	return muster
+}
+
 // Connect calls do with a client of the cluster, and sets no deadline. It is for commands such as
 // submit, which need more rights than a rank's own token (its pass) has.
 func (c *Globals) Connect(do func(*client.Cluster) error) error {

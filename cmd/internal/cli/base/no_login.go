@@ -25,9 +25,7 @@ const (
 func (c *Globals) dialDefaultServer() func(context.Context, string) (net.Conn, error) {
 	began := time.Now()
 	hint := sync.OnceFunc(func() {
-		keys, _, err := tlsconf.FindKeyring(c.Access.SecretFile)
-		hasSecret := err == nil && keys.Reload() == nil // a server that starts creates one
-		if !hasSecret && !c.Access.Insecure {
+		if !c.hasSecret() && !c.Access.Insecure {
 			c.Warn("no server answers at " + DefaultServer + " yet, and " + loginHint)
 		}
 	})
@@ -42,8 +40,24 @@ func (c *Globals) dialDefaultServer() func(context.Context, string) (net.Conn, e
 
 // withLoginHint adds loginHint to err, if that means that DefaultServer has not answered.
 func (c *Globals) withLoginHint(err error) error {
-	if c.lacksLogin && errors.Is(err, client.ErrNoAnswer) {
+	if c.lacksLogin && errors.Is(err, client.ErrNoAnswer) && !c.hasSecret() {
 		return fmt.Errorf("%w; %s", err, loginHint)
 	}
 	return err
+}
+
+// hasSecret reports whether the caller can read a cluster's secret, and so needs no invitation. A
+// server creates one at its first start.
+func (c *Globals) hasSecret() bool {
+	keys, _, err := tlsconf.FindKeyring(c.Access.SecretFile)
+	return err == nil && keys.Reload() == nil
+}
+
+// NoAnswerHint is the advice for a caller whom no server has answered. Only a newcomer is sent to
+// `muster dev`: for a caller who has a cluster, that would start another one.
+func (c *Globals) NoAnswerHint() string {
+	if c.lacksLogin && !c.hasSecret() {
+		return "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS."
+	}
+	return "Is a server running there? Start it again, or name others with --servers or MUSTER_SERVERS."
 }

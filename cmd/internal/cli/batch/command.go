@@ -18,7 +18,7 @@ import (
 func Commands(c *base.Globals) []*cobra.Command {
 	return []*cobra.Command{
 		newSbatch(c), newSalloc(c), newSrun(c), newSqueue(c), newSacct(c), newScancel(c),
-		newSinfo(c), newScontrol(c), newSacctmgr(c), newLinks(c), newNode(c),
+		newSinfo(c), newScontrol(c), newSacctmgr(c), newSeff(c), newLinks(c), newNode(c),
 	}
 }
 

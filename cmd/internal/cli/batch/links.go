@@ -33,7 +33,7 @@ Scripts and tools that call Slurm then use Muster, if the directory is in their 
 
 The command overwrites nothing. If one of the names is taken by something else, it creates no link.
 Only ` + strings.Join(optionalLinks, ", ") + ` are then left as they are.
-seff and sshare just name the nearest command of Muster.
+sshare just names the nearest command of Muster.
 
 Jobs of sbatch, salloc and srun have these commands anyway. So does 'muster shell', if its caller has them.`,
 		Example: "  muster links slurm-bin",

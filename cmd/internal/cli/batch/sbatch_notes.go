@@ -54,6 +54,7 @@ func (s *submission) printNotes(k *call) {
 	for _, note := range s.notes {
 		k.notef("%s", note)
 	}
+	k.noteOfSite(s.ignoredNote)
 	for _, note := range s.siteNotes {
 		k.noteOfSite(note)
 	}

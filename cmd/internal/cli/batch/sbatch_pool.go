@@ -18,7 +18,7 @@ import (
 const featureSteps = "steps"
 
 // place chooses the number of nodes, and the labels of their hosts. spec has the image and the
-// #MUSTER lines. It learns who the caller is, so it also sets the account.
+// #MUSTER lines. It learns who the caller is, so it also sets the account, the defaults and mail.
 func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *musterv1.WorldSpec) (slurm.Placement, error) {
 	hosts, err := cluster.Hosts(ctx, &musterv1.HostsRequest{PageSize: fsm.MaxPage})
 	if err != nil {
@@ -29,6 +29,10 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 		return slurm.Placement{}, err
 	}
 	s.batch.Account = cmp.Or(s.given.Value("account"), caller.GetGrant().GetTeam(), unixName())
+	if err := s.applyDefaults(ctx, cluster, caller.GetGrant().GetTeam()); err != nil {
+		return slurm.Placement{}, err
+	}
+	s.applyMail(spec, caller)
 	demand := demandOfBatch(spec, caller.GetGrant())
 	var pool []slurm.Host
 	runsSteps := false
@@ -62,7 +66,7 @@ func demandOfBatch(spec *musterv1.WorldSpec, owner *musterv1.Grant) fsm.Demand {
 func hostOfPool(view *musterv1.HostView, demand *fsm.Demand) slurm.Host {
 	spec := view.GetSpec()
 	domain, suits := demand.Suits(&musterv1.HostRecord{Team: view.Team, Spec: spec}, view.Labels)
-	isOpen := view.GetScheduling().GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && view.Unwell == ""
+	isOpen := takesJobs(view)
 	h := slurm.Host{
 		Name:       view.Name,
 		Labels:     map[string]string{},
@@ -95,6 +99,12 @@ func hostOfPool(view *musterv1.HostView, demand *fsm.Demand) slurm.Host {
 		}
 	}
 	return h
+}
+
+// takesJobs reports whether a host gets new jobs while it lives, or at least short ones.
+func takesJobs(h *musterv1.HostView) bool {
+	isUncordoned := h.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED || h.Scheduling.GetBackfill()
+	return isUncordoned && h.Unwell == ""
 }
 
 // isDeviceWithheld reports whether a GPU is out, or is held by a process that cannot be killed.

@@ -133,8 +133,11 @@ func (s *submission) completeSpec(spec *musterv1.WorldSpec, placement slurm.Plac
 		MilliCpus:    uint32(min(share.CPUs*milliPerCPU, fsm.MaxMilliCPUs+1)),
 		MemoryBytes:  uint64(min(share.Memory, fsm.MaxMemory/megabyte+1)) * megabyte,
 		MaxProcesses: spec.Resources.GetMaxProcesses(),
+
+		HasDefaultCpus:   s.size.HasDefaultCPUs,
+		HasDefaultMemory: s.size.HasDefaultMemory,
 	}
-	spec.WholeHosts = s.given.Has("exclusive") && s.given.Value("exclusive") == ""
+	spec.WholeHosts = s.takesWholeHosts()
 	spec.Hosts, spec.AvoidHosts = s.size.Hosts, s.size.Excluded
 	spec.On = withLabels(spec.On, placement.Labels)
 	spec.Warn = s.warn

@@ -44,6 +44,8 @@ type submission struct {
 	environment  *musterv1.Environment
 	// sbatch_notes.go explains the two kinds of note.
 	notes, siteNotes []string
+	// ignoredNote is the site note that lists the options without an effect.
+	ignoredNote string
 }
 
 // translate checks the options of a script and converts them. name is its path, "wrap" or "sbatch".
@@ -192,8 +194,7 @@ func (s *submission) readOthers() (err error) {
 	if bindingNote != "" {
 		s.notef("%s", bindingNote)
 	}
-	siteNote, _ := s.given.Check() // runSbatch reports the error
-	s.siteNotes = append(s.siteNotes, siteNote)
+	s.ignoredNote, _ = s.given.Check() // runSbatch reports the error
 	if strings.EqualFold(s.given.Value("kill-on-invalid-dep"), "no") {
 		s.notef("--kill-on-invalid-dep=no has no effect: a job always ends if its dependency fails")
 	}
@@ -223,16 +224,20 @@ func (s *submission) exportOptionsForSteps() {
 			s.batch.Variables["SLURM_GPUS_PER_NODE"] = strconv.Itoa(s.size.GPUsPerNode)
 		}
 	}
-	for name, megabytes := range map[string]int{"NODE": s.size.Memory, "CPU": s.size.MemoryPerCPU, "GPU": s.size.MemoryPerGPU} {
-		if megabytes > 0 {
-			s.batch.Variables["SLURM_MEM_PER_"+name] = strconv.Itoa(megabytes)
-		}
-	}
+	s.exportMemory()
 	if list := s.given.Value("dependency"); list != "" && len(list) <= maxName {
 		s.batch.Variables["SLURM_JOB_DEPENDENCY"] = list
 	}
 	if s.size.Overcommit {
 		s.batch.Variables["SLURM_OVERCOMMIT"] = "1"
+	}
+}
+
+func (s *submission) exportMemory() {
+	for name, megabytes := range map[string]int{"NODE": s.size.Memory, "CPU": s.size.MemoryPerCPU, "GPU": s.size.MemoryPerGPU} {
+		if megabytes > 0 {
+			s.batch.Variables["SLURM_MEM_PER_"+name] = strconv.Itoa(megabytes)
+		}
 	}
 }
 

@@ -54,7 +54,7 @@ func (s hostState) isOpen() bool { return s >= hostMixed }
 func (g hostGroup) state() hostState {
 	h := g[0]
 	isBusy := h.UsedSlots+h.UsedAllowance > 0 // the allowance has the ranks that use no slot
-	isClosed := h.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED || h.Unwell != ""
+	isClosed := !takesJobs(h)
 	switch {
 	case h.Health != musterv1.Health_HEALTH_ALIVE:
 		return hostDown

@@ -141,7 +141,7 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 		return nil, err
 	}
 	cfg.LogBytes = defaultLogBytes
-	cfg.Confinement = agent.Confinement{Enabled: true}
+	cfg.Confinement = agent.Confinement{Enabled: true, PinCPUs: true}
 	cfg.AllowExec = true
 	cfg.Images, err = flags.images.engine("")
 	if err != nil {

@@ -17,6 +17,7 @@ type confinementFlags struct {
 	cgroups   string
 	processes uint32
 	fenceGPUs bool
+	pinCPUs   bool
 }
 
 func (f *confinementFlags) register(cmd *cobra.Command) {
@@ -27,6 +28,8 @@ func (f *confinementFlags) register(cmd *cobra.Command) {
 		"(default: a quarter of what the machine allows)")
 	flagdef.Bool(cmd, &f.fenceGPUs, "fence-gpus", false,
 		"let ranks open only the GPUs of their world, whose numbers then begin at 0; needs root and control groups")
+	flagdef.Bool(cmd, &f.pinCPUs, "pin-cpus", true,
+		"give each rank with a whole number of CPUs its own cores, near its GPUs; needs control groups")
 }
 
 func (f *confinementFlags) confinement() (agent.Confinement, error) {
@@ -34,6 +37,7 @@ func (f *confinementFlags) confinement() (agent.Confinement, error) {
 	case "auto", "delegated":
 		return agent.Confinement{
 			Enabled: true, Delegated: f.cgroups == "delegated", Processes: f.processes, FenceGPUs: f.fenceGPUs,
+			PinCPUs: f.pinCPUs,
 		}, specflags.CheckMaxProcesses(f.processes)
 	case "off":
 		if f.fenceGPUs {

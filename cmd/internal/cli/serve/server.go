@@ -45,6 +45,7 @@ type serverFlags struct {
 	minFree          int64
 	settings         settingFlags
 	saves            saveFlags
+	mail             mailFlags
 }
 
 func NewServer(c *base.Globals) *cobra.Command {
@@ -105,6 +106,7 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 		fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
 			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
 	f.saves.register(cmd)
+	f.mail.register(cmd)
 	f.settings.register(cmd, fsm.ServerMaxGrace) // the default of --max-grace
 	f.addConfigAndCheck(c, cmd)
 	cmd.AddCommand(newMigrateLog(c), newRecover(c), newAcceptLoss(c))
@@ -145,6 +147,10 @@ func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.
 	if err != nil {
 		return cfg, err
 	}
+	relay, err := f.mail.config()
+	if err != nil {
+		return cfg, err
+	}
 	return node.Config{
 		Name:             f.node,
 		Advertise:        f.advertise,
@@ -164,6 +170,7 @@ func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.
 		OpenMetrics:      f.openMetrics,
 		NewSecret:        f.newSecret,
 		Saves:            f.saves.Schedule,
+		Mail:             relay,
 	}, nil
 }
 

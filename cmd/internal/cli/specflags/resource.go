@@ -24,22 +24,22 @@ type Resources struct {
 	processes uint32
 }
 
-// Register declares the flags. defaultGPUs and defaultTime describe two defaults in the help.
-func (f *Resources) Register(cmd *cobra.Command, defaultGPUs, defaultTime string) {
+// Register declares the flags. defaultGPUs and defaultLimit describe two defaults in the help.
+func (f *Resources) Register(cmd *cobra.Command, defaultGPUs, defaultLimit string) {
 	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs for each rank; a rank also sees those of the job's other ranks on its host, "+
 		"so that LOCAL_RANK selects one as under torchrun (default: "+defaultGPUs+")",
 		resourcesHelp.At(10), ShortHelp.At(30), needsProgram)
 	flagdef.Var(cmd, &f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; "+
-		"a host with control groups slows the rank down to them (default: not counted, and no limit)",
+		"a host with control groups confines the rank to them (default: "+defaultLimit+")",
 		resourcesHelp.At(20), ShortHelp.At(40), needsProgram)
 	flagdef.Var(cmd, &f.memory, "memory", "memory for each rank, such as 16G; "+
-		"a host with control groups ends a rank that needs more (default: not counted, and no limit)",
+		"a host with control groups ends a rank that needs more (default: "+defaultLimit+")",
 		resourcesHelp.At(30), ShortHelp.At(50), needsProgram)
 	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that each rank may have; "+
 		"a host with control groups ends a rank that needs more (default: that of the host)",
 		resourcesHelp.At(50), needsProgram)
 	flagdef.Var(cmd, &f.time, "time",
-		"limit of the running time over all attempts, such as 4h or 1-12:00:00 (default: "+defaultTime+")",
+		"limit of the running time over all attempts, such as 4h or 1-12:00:00 (default: "+defaultLimit+")",
 		timeHelp.At(10), ShortHelp.At(60), needsProgram)
 	flagdef.Text(cmd, &f.warn, "warn", "",
 		"signal that the programs get before the time limit, and how long before it, such as USR1@5m",

@@ -92,7 +92,7 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	flagdef.Uint32(cmd, &f.maxFailed, "max-failed", 0,
 		"number of failed tasks after which an array is given up (default: no limit)",
 		failuresHelp.At(70), NotForShell.At(50), WholeJob)
-	flagdef.Bool(cmd, &f.DryRun, "dry-run", false, "check and print what would be submitted, without a cluster",
+	flagdef.Bool(cmd, &f.DryRun, "dry-run", false, "check and print what would be submitted, with your team's defaults if a cluster answers",
 		CommandLineOnly)
 	cmd.Flags().Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
 	cmd.Flags().Lookup("procs").Usage = "total number of ranks; unlike in 'muster run', not per machine"

@@ -31,6 +31,7 @@ type World struct {
 	elastic                                               Elastic
 	resources                                             Resources
 	hosts                                                 hostChoice
+	mail                                                  mailFlags
 }
 
 func (f *World) Register(cmd *cobra.Command) {
@@ -61,6 +62,7 @@ func (f *World) Register(cmd *cobra.Command) {
 	flagdef.Text(cmd, &f.address, "address", "", "address (scheme:rest) of ranks that join without their own",
 		NotForShell.At(250))
 	flagdef.Text(cmd, &f.notify, "notify", "", NotifyUsage)
+	f.mail.register(cmd)
 	flagdef.Var(cmd, &f.lease, "lease",
 		"silence after which a rank that has joined by itself expires (default: the cluster's setting)")
 	flagdef.Var(cmd, &f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
@@ -109,6 +111,9 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 		return nil, err
 	}
 	if err := f.hosts.apply(cmd, spec); err != nil {
+		return nil, err
+	}
+	if err := f.mail.apply(cmd, spec); err != nil {
 		return nil, err
 	}
 	var err error

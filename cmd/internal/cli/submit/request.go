@@ -62,13 +62,14 @@ func (r Request) Finish(
 	return created, err
 }
 
-// dryRun checks and prints a request without a cluster.
+// dryRun checks and prints a request. It needs no cluster.
 func (r Request) dryRun(c *base.Globals, cmd *cobra.Command) error {
 	if r.World != nil { // jobfile.Load has checked the roles of a job
 		if err := r.Flags.Check(r.World); err != nil {
 			return err
 		}
 	}
+	addDefaults(c, cmd, r.specs())
 	_, err := r.Finish(cmd.Context(), c, cmd, nil, DryRun)
 	return err
 }

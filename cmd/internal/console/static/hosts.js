@@ -22,6 +22,8 @@ const isTroubled = host => hostLook(host) !== RANK.alive || ownFailures(host) > 
 const cpus = ({ usedMilliCpus, spec }) => spec?.milliCpus && `${processors(usedMilliCpus)} / ${processors(spec.milliCpus)}`;
 /** @param {Host} host */
 const memory = ({ usedMemoryBytes, spec }) => spec?.memoryBytes && `${usedMemoryBytes ? bytes(usedMemoryBytes) : 0} / ${bytes(spec.memoryBytes)}`;
+/** Jobs that request no memory still use some. @param {Host} host */
+const measured = ({ measuredMemoryBytes }) => measuredMemoryBytes && bytes(measuredMemoryBytes);
 /** @param {Host} host */
 const problem = host => host.cause ?? host.unwell ?? [
   host.scheduling?.state && host.scheduling.reason, ...gpusOut(host).slice(0, 2).map(g => `GPU ${g.gpu?.device} is out: ${plain(g.whyOut)}`),
@@ -37,16 +39,17 @@ const gpus = ({ name = "", gpus }) => gpus && card("GPUs", gpus.map(({ gpu: { de
 
 /** @param {Host} host */
 function row(host) {
-  const worlds = [...new Set(host.places?.map(place => place.world))];
+  const owners = new Map(host.places?.map(place => [place.world, place.owner]));
   return h("tr", { key: host.name },
     h("td", null, link(hostLink(host.name), host.name)),
-    h("td", null, state(hostLook(host))),
+    h("td", { class: "text" }, state(hostLook(host)), " ", problem(host) && dim(problem(host))),
     h("td", { class: "num" }, load(host)),
     h("td", { class: "num ink failed" }, ownFailures(host) > 0 && plural(ownFailures(host), "failure")),
-    h("td", { class: "text" }, worlds.map(world => [link(worldLink(world), nameOf(world)), " "]), problem(host) && dim(problem(host))),
+    h("td", { class: "text" }, [...owners].map(([world, owner]) => [link(worldLink(world), nameOf(world)), owner && dim(` (${owner})`), " "])),
     h("td", { class: "labels" }, labels(host.labels?.slice(0, 4), "#/hosts")),
     h("td", { class: "num" }, cpus(host)),
-    h("td", { class: "num" }, memory(host)));
+    h("td", { class: "num" }, memory(host)),
+    h("td", { class: "num" }, measured(host)));
 }
 
 function pool() {
@@ -64,7 +67,7 @@ function pool() {
       waitingWorlds && plural(waitingWorlds, "job waits", "jobs wait") + " for hosts."),
     h("div", { class: "line" }, h("div", { class: "chips" }, chip("trouble", "", "All"), chip("trouble", "yes", "In trouble")), filter("Name or label=value")),
     !q.data ? pending(q)
-      : list.length ? table("hosts", ["Host", "State", "In use", "Last 24 hours", "Jobs", "Labels", "Processors", "Memory"], list.map(row))
+      : list.length ? table("hosts", ["Host", "State", "In use", "Last 24 hours", "Jobs", "Labels", "CPUs requested", "Memory requested", "Memory used"], list.map(row))
         : search || onlyTrouble ? notes(["No host matches."]) : [notes(["The pool is empty. Run this on each machine:"]), copy("muster host")],
     q.data?.more && notes(["There are more hosts. Use a filter to find them."]),
   ];
@@ -86,6 +89,7 @@ function one(name) {
           ["GPUs", host.spec?.devices?.join(", ")],
           ["Processors", cpus(host) && [cpus(host), dim(" requested")]],
           ["Memory", memory(host) && [memory(host), dim(" requested")]],
+          ["Memory used", measured(host)],
           ["Limits", host.spec?.features?.includes("limits") ? "Enforced" : ["Only counted", host.noLimits && dim(": ", host.noLimits)]],
           ["Images", host.spec?.features?.includes("image") ? "Supported" : ["Not supported", host.noImages && dim(": ", host.noImages)]],
           ["Address", host.address],

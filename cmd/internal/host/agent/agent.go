@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/host/cores"
 	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/logs"
@@ -58,6 +59,8 @@ type Agent struct {
 
 	groups   *cgroup.Tree // nil if runs get no control groups
 	noLimits string       // why groups is nil
+	cores    *cores.Pool  // nil unless ranks are pinned to CPUs
+	pinned   sync.Map     // the proc.CPUs of each run that this agent has pinned, by spawn order
 	usage    atomic.Pointer[musterv1.HostUsage]
 
 	lastOfEarlierBoot uint64 // the highest stored order from before the last reboot; 0 = none

@@ -127,6 +127,7 @@ func nodeConfig(s *rankStart) batchnode.Config {
 		Rank:       int(order.GetProc().GetRank()),
 		Nodes:      int(order.GetWorldSize()),
 		Own:        batchnode.Node{Name: a.cfg.Name, Address: a.cfg.Advertise, Room: room},
+		CPUs:       s.cpus,
 		Head:       net.JoinHostPort(order.GetMasterAddress(), fmt.Sprint(order.GetMasterPort())),
 		Key:        order.GetAttemptKey(),
 		Dir:        filepath.Dir(progress),

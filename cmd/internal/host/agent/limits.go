@@ -27,6 +27,8 @@ type Confinement struct {
 	Processes uint32
 	// FenceGPUs lets each world open only its own GPUs.
 	FenceGPUs bool
+	// PinCPUs gives each rank with a whole number of CPUs its own ones.
+	PinCPUs bool
 }
 
 // openGroups prepares the control groups of runs, or notes why there are none. It precedes the
@@ -44,6 +46,7 @@ func (a *Agent) openGroups() {
 	}
 	if a.groups != nil {
 		a.noLimits = ""
+		a.openCores()
 		if err := a.resumeGroups(); err != nil {
 			a.log.Warn("the ranks of the earlier agent may have lost their limits", "error", err)
 		}
@@ -55,7 +58,9 @@ func (a *Agent) groupsConfig() cgroup.Config {
 	c := a.cfg.Confinement
 	// The path counts too, since a copy of the state directory belongs to another agent.
 	id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key()))
-	cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs}
+	cfg := cgroup.Config{
+		ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs, Pins: c.PinCPUs,
+	}
 	if a.cfg.isInPool() {
 		slots := a.cfg.Offer.GetSlots()
 		// Each slot gets a reserve of process ids. The allowance adds ranks without GPUs.
@@ -72,6 +77,10 @@ func (a *Agent) resumeGroups() (err error) {
 		runs[order.GetId()] = limitsOf(order.GetSpawn())
 		if program, ok := a.adopted[order.GetId()]; ok {
 			err = errors.Join(err, a.groups.ResumeStandby(program.Group(), runs[order.GetId()])) // acts only on runs that were once parked
+			if group := program.Group(); group != nil {
+				resumed := *group // others read the original
+				a.groups.Pin(&resumed, group.CPUs)
+			}
 		}
 	}
 	return errors.Join(err, a.groups.Resume(runs))
@@ -89,6 +98,8 @@ func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
 		MilliCPUs:   r.GetMilliCpus(),
 		MemoryBytes: r.GetMemoryBytes(),
 		Processes:   r.GetMaxProcesses(),
+
+		HasDefaultMemory: order.GetResources().GetHasDefaultMemory(),
 	}
 }
 
@@ -104,6 +115,7 @@ func (s *rankStart) createGroup() (err error) {
 		if err != nil {
 			return unwellError{err}
 		}
+		a.groups.Pin(s.spec.Group, s.cpus)
 	}
 	if err := a.fence.enclose(s.spec.Group, s.rank.Number, s.order); err != nil {
 		return unwellError{err}

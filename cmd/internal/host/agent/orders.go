@@ -67,6 +67,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 	a.warnOfTooFewProcessors(rank)
 	program, err := a.start(rank)
 	if err != nil {
+		a.releaseCPUs(rank.Number)
 		a.cannotStart(rank, err)
 		return
 	}

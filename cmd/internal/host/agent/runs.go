@@ -87,6 +87,7 @@ func (a *Agent) awaitExit(one *run, endPMI func()) {
 	if err != nil {
 		return // the agent is being replaced
 	}
+	a.releaseCPUs(rank.Number)
 	if status.Group != nil && a.groups != nil {
 		a.groups.Recycle(status.Group, limitsOf(rank.Order)) // a later run may reuse the control group
 	}

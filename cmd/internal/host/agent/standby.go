@@ -246,6 +246,9 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 	if err == nil && groups != nil {
 		group, err = groups.CreateStandby(name, limitsOf(s.run.rank.Order))
 	}
+	if err == nil && group != nil {
+		groups.Pin(group, spec.Group.PinnedTo()) // its imports must count the CPUs as the rank's do
+	}
 	if err == nil {
 		err = fence.enclose(group, s.run.rank.Number, s.run.rank.Order)
 	}

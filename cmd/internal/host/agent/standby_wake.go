@@ -28,7 +28,7 @@ func (s *rankStart) takeStandby() error {
 		return nil
 	}
 	at := seat{machine.GenerationOf(s.order), s.order.GetProc().GetRank()}
-	parked, whyCold := s.agent.takeParked(at, s.order, s.spec)
+	parked, whyCold := s.agent.takeParked(at, s.order, s.spec, s.cpus)
 	s.parked = parked
 	s.spec.Standby = &keeper.Standby{Hook: hook.RankArchive(), Cold: whyCold}
 	if parked != nil && at.rank != 0 {
@@ -39,7 +39,9 @@ func (s *rankStart) takeStandby() error {
 }
 
 // takeParked returns the process that was parked for a rank, or nil and the reason.
-func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec) (_ machine.Parked, whyCold string) {
+func (a *Agent) takeParked(
+	at seat, order *musterv1.SpawnOrder, spec keeper.Spec, cpus []int,
+) (_ machine.Parked, whyCold string) {
 	s := a.standbys.at(at)
 	if s == nil && order.GetAttempt() <= 1 {
 		return nil, "" // a first attempt always starts cold, which needs no reason
@@ -62,6 +64,8 @@ func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec
 		whyCold = "the devices have changed"
 	case limitsOf(s.run.rank.Order) != limitsOf(order):
 		whyCold = "the limits have changed"
+	case !slices.Equal(earlier.Group.PinnedTo(), cpus):
+		whyCold = "the CPUs have changed"
 	default:
 		whyCold = differs(earlier, spec)
 		if whyCold == "" {

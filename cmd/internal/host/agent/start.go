@@ -16,6 +16,7 @@ import (
 	"muster/cmd/internal/host/pmi"
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/sys/proc"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -35,6 +36,7 @@ var startStages = []func(*rankStart) error{
 	(*rankStart).checkProgram,
 	(*rankStart).chooseUser,
 	(*rankStart).findContainer,
+	(*rankStart).takeCPUs,
 
 	// Its files on this host.
 	(*rankStart).syncOrder,
@@ -79,6 +81,7 @@ type rankStart struct {
 	files     *keeper.Files   // nil unless the output passes through the agent
 	progress  string          // the path of the progress file; empty if the rank has no directory
 	parked    machine.Parked  // nil for a cold start
+	cpus      proc.CPUs       // nil if the rank is not pinned
 }
 
 // start starts the keeper of a rank.

@@ -12,7 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/host/cores"
 	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
 )
 
 const (
@@ -52,6 +54,8 @@ type card struct {
 	inUse  bool      // a rank may have it despite its signs, so the next poll repeats them
 	faults int       // counts its bad news
 	given  time.Time // when a rank last got this GPU
+
+	locality *musterv1.GPULocality // see locate
 }
 
 // HasNVIDIA reports whether the machine has a GPU with NVIDIA's driver.
@@ -202,6 +206,28 @@ func (m *Monitor) Node(device string) (path string, ok bool) {
 		return nodes[number(device)], true
 	}
 	return "", false
+}
+
+// locate returns the position of a card in the machine; nil if it is unknown. The card keeps it,
+// since sysfs forgets a GPU that has left the bus. m.mu must be held.
+func (c *card) locate() *musterv1.GPULocality {
+	if c.locality == nil {
+		c.locality = cores.Sysfs(filepath.Join(root, "sys")).Locate(c.Address + ".0")
+	}
+	return c.locality
+}
+
+// Locality returns the position of a device in the machine; nil if it is unknown.
+func (m *Monitor) Locality(device string) *musterv1.GPULocality {
+	if m == nil {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c := m.cardOf(device); c != nil {
+		return c.locate()
+	}
+	return nil
 }
 
 // WithLabel adds the model of the devices to an operator's labels, which take precedence. It adds

@@ -237,6 +237,7 @@ func (m *Monitor) sendInventoryLocked() {
 				Device: device, Uuid: c.UUID, PciAddress: c.Address + ".0", Model: c.Model,
 				Outsider: c.Outsider, Avoided: m.cfg.AvoidBusy && c.Outsider != "",
 				Driver: driver, Split: c.Split, Memory: m.state.Memories[c.key()].message(),
+				Locality: c.locate(),
 			})
 		case m.state.HadDriverTrouble && isDeviceOfDriver(device):
 			// The entry is also needed after the trouble, since an empty inventory changes nothing.

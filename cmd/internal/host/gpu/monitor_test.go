@@ -364,6 +364,23 @@ func TestInventory_OneModel(t *testing.T) {
 	})
 }
 
+func TestInventory_KeepsThePositionOfALostGPU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t)
+		device := filepath.Join(root, "sys/devices/pci0000:15", fakegpu.Address(1)+".0")
+		link := filepath.Join(root, "sys/bus/pci/devices", filepath.Base(device))
+		put(t, device+"/numa_node", "-1\n")
+		require.NoError(t, os.MkdirAll(filepath.Dir(link), 0o755))
+		require.NoError(t, os.Symlink("../../../devices/pci0000:15/"+filepath.Base(device), link))
+		h.reports(allPresent)
+		require.Nil(t, h.gpus[0].Locality)
+		require.Equal(t, "0000/15", h.gpus[1].Locality.GetPciePath())
+
+		require.NoError(t, os.Remove(link))
+		require.Equal(t, "0000/15", h.Locality("1").GetPciePath())
+	})
+}
+
 func TestInventory_SeveralModels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, log := newHost(t), &strings.Builder{}

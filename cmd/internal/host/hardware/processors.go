@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"strconv"
-	"strings"
+
+	"muster/cmd/internal/sys/proc"
 )
 
 // CheckProcessors returns an error if the CPU affinity of this process allows fewer processors than
@@ -29,18 +29,4 @@ func checkProcessors(ranks, allowed, online int, inSlurm bool) error {
 }
 
 // countProcessors counts a list of the kernel, such as "0-3,8". It returns 0 for any other text.
-func countProcessors(list string) (count int) {
-	for part := range strings.SplitSeq(strings.TrimSpace(list), ",") {
-		from, to, isRange := strings.Cut(part, "-")
-		if !isRange {
-			to = from
-		}
-		first, err1 := strconv.Atoi(from)
-		last, err2 := strconv.Atoi(to)
-		if err1 != nil || err2 != nil {
-			return 0
-		}
-		count += last - first + 1
-	}
-	return count
-}
+func countProcessors(list string) int { return len(proc.ParseCPUs(list)) }

@@ -31,7 +31,7 @@ var processVariables = environ.List{
 	"LISTEN_PID", "LISTEN_PIDFDID", "LISTEN_FDS", "LISTEN_FDNAMES", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC",
 	"JOURNAL_STREAM", "INVOCATION_ID", "SYSTEMD_EXEC_PID", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
 	// A rank's control group is not delegated to an agent that the rank may start.
-	"MUSTER_CGROUPS",
+	"MUSTER_CGROUPS", "KEEP_LIMITS_HAS_CPUSET",
 	// An outer torchrun. All its other variables, and those of an outer rank, get new values.
 	"TORCHELASTIC_TIMER_FILE",
 }

@@ -18,6 +18,8 @@ type Limits struct {
 	MilliCPUs   uint32
 	MemoryBytes uint64
 	Processes   uint32
+	// HasDefaultMemory means that MemoryBytes is the default of a team.
+	HasDefaultMemory bool
 }
 
 // Config describes the Tree of an agent.
@@ -29,6 +31,8 @@ type Config struct {
 	Delegated bool
 	// Devices prepares the groups for a Fence. In cgroup 1 that costs each run one more directory.
 	Devices bool
+	// Pins prepares the groups for Tree.Pin.
+	Pins bool
 	// Processes is the default of Limits.Processes; 0 = a quarter of what the machine allows.
 	Processes uint32
 	// Slots is the number of runs that get a reserve of processes. Unless it is 0, Runs returns how

@@ -29,6 +29,8 @@ type Tree struct {
 	// Each slot has a reserve beyond that: see reserve_linux.go.
 	slots, reserve uint32
 	runs           func() int
+	// hasCpusets is true if the groups of runs have the cpuset controller of cgroup 2.
+	hasCpusets bool
 
 	mu     sync.Mutex
 	locks  []*os.File
@@ -77,6 +79,7 @@ func openBelow(base cgroupfs.Group, cfg Config) (*Tree, error) {
 		reserve: reserveOf(most, cfg.Slots),
 		runs:    cfg.Runs,
 	}
+	t.hasCpusets = cfg.Pins && mayUseCpusets(base) && enableCpusets(base.Pids) == nil
 	if err := t.lockParent(); err != nil {
 		t.Close()
 		return nil, err
@@ -139,6 +142,9 @@ func (t *Tree) lockParent() error {
 	} else if err := enableControllers(t.parent.Pids); err != nil {
 		return err
 	}
+	if t.hasCpusets {
+		_ = enableCpusets(t.parent.Pids) // without them, the affinity still applies
+	}
 	const runs, starts = 0, true
 	return t.setBound(t.boundFor(runs, starts))
 }
@@ -183,6 +189,7 @@ func (t *Tree) named(name string, l Limits) *cgroupfs.Group {
 	g := below(t.parent, name)
 	if l.MemoryBytes > 0 {
 		g.MemoryBytes = max(l.MemoryBytes, leastMemory)
+		g.HasDefaultMemory = l.HasDefaultMemory
 	}
 	if l.MilliCPUs == 0 {
 		g.CPU = "" // such a group would cost time, and may forbid real-time scheduling

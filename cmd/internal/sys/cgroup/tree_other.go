@@ -30,6 +30,9 @@ func (*Tree) ResumeStandby(*cgroupfs.Group, Limits) error { return nil }
 // Resume does nothing.
 func (*Tree) Resume(map[uint64]Limits) error { return nil }
 
+// Pin does nothing.
+func (*Tree) Pin(*cgroupfs.Group, proc.CPUs) {}
+
 // Recycle does nothing.
 func (*Tree) Recycle(*cgroupfs.Group, Limits) {}
 

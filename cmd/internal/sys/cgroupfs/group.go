@@ -22,10 +22,22 @@ type Group struct {
 	Home string `json:",omitempty"`
 	// MemoryBytes is its limit; 0 = none.
 	MemoryBytes uint64 `json:",omitempty"`
+	// HasDefaultMemory means that the job has not named that limit.
+	HasDefaultMemory bool `json:",omitempty"`
+	// CPUs has the CPUs on which its processes run; empty = all.
+	CPUs []int `json:",omitempty"`
 	// Serial identifies a reused group across its renames. keeper.Starter sets it.
 	Serial uint64 `json:",omitempty"`
 	// Settings is the result of ReadSettings after its last run; empty if the group is new.
 	Settings string `json:",omitempty"`
+}
+
+// PinnedTo returns g.CPUs. g may be nil.
+func (g *Group) PinnedTo() []int {
+	if g == nil {
+		return nil
+	}
+	return g.CPUs
 }
 
 // ReadSettings returns the limits of a group of cgroup 1 as one text, which changes if a program of

@@ -44,5 +44,10 @@ func TestGPUs(t *testing.T) {
 		p.see("h1", "Alive")
 		s.muster("drain gpu-a --by 4h30m")
 		p.see("h1", "Drains in 4h")
+		s.muster("drain gpu-a --by 4h30m --backfill --reason firmware")
+		p.visit("#/hosts")
+		p.see(".hosts td:nth-child(2)", "Backfill, drains in 4h", "firmware")
+		p.see(".hosts td:nth-child(5)", "train (")
+		p.see(".hosts", "Memory requested", "Memory used")
 	})
 }

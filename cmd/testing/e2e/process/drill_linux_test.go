@@ -81,7 +81,7 @@ func TestDrill_TakesOnlyFreeGPUsAndKeepsNoSecret(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	p := newDrillPool(t)
-	p.host(t, "a", 5, "--cgroups=off")
+	p.host(t, "a", 5, "--cgroups=off").Before(`[ "$1" != topo ] || exec printf 'GPU0\tPIX\n\nLegend:\n'`)
 	p.host(t, "b", 2, "--cgroups=off").Occupy(0, 1, "planted-outsider")
 	p.must("cordon", "a", "--gpu", "2")
 	p.user(t).submit("planted-job", "--gpus 1 --hosts a --preemptible --priority -2000000 -- sleep 3600")
@@ -89,7 +89,8 @@ func TestDrill_TakesOnlyFreeGPUsAndKeepsNoSecret(t *testing.T) {
 	p.shows("planted-outsider", "hosts")
 
 	secrets := " --env LICENCE=planted-in-a-flag --env NCCL_PROXY=http://ann:planted-in-a-url@localhost"
-	u := p.drill(t, withoutTorch+"--only gpus"+secrets+drillFault(t, "leak"), 0, "Using 3 of 7 GPUs", "ok +gpus +a: 3 of 3 [^;]*$")
+	u := p.drill(t, withoutTorch+"--only gpus"+secrets+drillFault(t, "leak"), 0, "Using 3 of 7 GPUs", "ok +gpus +a: 3 of 3 [^;\n]*$",
+		`Topology of a:\n(  .*\n)+  nvidia-smi topo -m:\n  GPU0 +PIX\n1 passed`)
 	all := u.sh("tar -xOf drill.tgz")
 	require.NotContains(t, all, "planted-")
 	require.Contains(t, all, "'MUSTER_TOKEN': '(hidden)'")

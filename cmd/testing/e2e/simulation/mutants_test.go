@@ -74,7 +74,7 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 		"s.rememberRequest(meta.GetId(), sum, outcome, number)", "_ = number",
 	}},
 	{"a Place is not verified", "devices", "fsm/rules_placement.go", []string{
-		" || h.closed != noObstacle", "",
+		" || (h.closed != noObstacle && !s.takesAsBackfill(h, w))", "",
 		"!h.unused().Plus(b.extraRoom[number]).Covers(need)", "false",
 		"b.allocation.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
 	}},

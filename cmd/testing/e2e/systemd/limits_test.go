@@ -36,6 +36,21 @@ func (m machine) requireEnforced(l limited) {
 	m.await(fmt.Sprintf("(($(%s) >= %s + 5))", throttled, before))
 }
 
+// The guest has one CPU. A group without a cpuset has an empty list, or no such file.
+func TestLimits_KeepTheCPUSetOfARank(t *testing.T) {
+	m := installed(t)
+	r := m.start("ann", "--cpus 1")
+	cpuset := "cat " + r.group + "/cpuset.cpus"
+	require.Equal(t, "0", m.run(cpuset))
+	m.run("systemctl daemon-reload")
+	require.Equal(t, "0", m.run(cpuset))
+
+	m.run("kill -KILL " + m.agent("MainPID"))
+	m.run(as("bob", "muster submit --wait -- true")) // the next agent serves
+	require.Equal(t, "0", m.run(cpuset))
+	m.requireAdopted(r)
+}
+
 func TestLimits_HitOnlyTheRankThatExceedsThem(t *testing.T) {
 	m := installed(t)
 	agent, neighbour, ranks := m.agent("MainPID"), m.start("bob", ""), m.startLimited()

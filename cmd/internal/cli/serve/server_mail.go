@@ -1,0 +1,92 @@
+package serve
+
+import (
+	"crypto/x509"
+	"fmt"
+	netmail "net/mail"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/node/mail"
+	"muster/cmd/internal/parse"
+	"muster/transport/input"
+)
+
+// mailFlags configure the relay for the mail of jobs.
+type mailFlags struct {
+	relay, passwordFile, ca, from, domains string
+	perHour                                uint16
+}
+
+func (f *mailFlags) register(cmd *cobra.Command) {
+	flagdef.Text(cmd, &f.relay, "mail-relay", "",
+		"SMTP relay for --mail-type, the same on each node: smtp://[USER@]HOST for STARTTLS, smtps://[USER@]HOST for TLS, "+
+			"or smtp+insecure://HOST (default: no mail)")
+	flagdef.Path(cmd, &f.passwordFile, "mail-password-file", "", "file with the password of the user in --mail-relay")
+	flagdef.Path(cmd, &f.ca, "mail-ca", "", "authority of the relay's certificate (default: those of the system)")
+	flagdef.Text(cmd, &f.from, "mail-from", "", "sender of the mail, such as muster@example.org")
+	flagdef.List(cmd, &f.domains, "mail-domains", "",
+		"domains to which mail may go, such as example.org,cs.example.org; the first one completes a plain user name")
+	flagdef.Uint16(cmd, &f.perHour, "mail-rate", 60, "number of messages an hour for the jobs of one owner; further ones wait")
+}
+
+// config checks the flags. It returns nil without a relay.
+func (f *mailFlags) config() (*mail.Config, error) {
+	if f.relay == "" {
+		if f.passwordFile+f.ca+f.from+f.domains != "" {
+			return nil, parse.Usagef("the flags --mail-* need a relay: give --mail-relay")
+		}
+		return nil, nil
+	}
+	relay, err := mail.ParseRelay(f.relay)
+	if err != nil {
+		return nil, parse.Usagef("--mail-relay: %w", err)
+	}
+	cfg := &mail.Config{
+		Relay: relay, PasswordFile: f.passwordFile, From: f.from, PerHour: int(f.perHour),
+		Domains: input.Entries(strings.ToLower(f.domains)),
+	}
+	_, badSender := netmail.ParseAddress(f.from)
+	switch {
+	case badSender != nil:
+		return nil, parse.Usagef("--mail-from %q: give the address of the sender, such as muster@example.org", f.from)
+	case len(cfg.Domains) == 0:
+		return nil, parse.Usagef("--mail-relay needs --mail-domains: list the domains to which mail may go, such as example.org")
+	case f.perHour == 0:
+		return nil, parse.Usagef("--mail-rate 0: give at least 1, or omit --mail-relay")
+	case (relay.User != nil) != (f.passwordFile != ""):
+		return nil, parse.Usagef("give --mail-password-file and a user in --mail-relay together, as in smtp://USER@HOST")
+	}
+	for _, domain := range cfg.Domains {
+		if !regexp.MustCompile(`^[a-z0-9-]+(\.[a-z0-9-]+)*$`).MatchString(domain) {
+			return nil, parse.Usagef("--mail-domains %q: give each whole domain, such as example.org, without @ or *", domain)
+		}
+	}
+	if f.passwordFile != "" {
+		if _, err := cfg.ReadPassword(); err != nil {
+			return nil, fmt.Errorf("--mail-password-file: %w", err)
+		}
+	}
+	cfg.Authorities, err = readAuthorities(f.ca)
+	return cfg, err
+}
+
+// readAuthorities reads the file of --mail-ca. It returns nil for an empty path.
+func readAuthorities(path string) (*x509.CertPool, error) {
+	if path == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("--mail-ca: %w", err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("--mail-ca: %s has no certificate; give a file in PEM format", path)
+	}
+	return pool, nil
+}

@@ -1,0 +1,65 @@
+package submit
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// The servers add a team's defaults for CPUs and memory to a job. A dry run never reaches them, so
+// it reads the defaults and applies the same rule. It also works without a cluster.
+
+// defaultsPatience is how long a dry run waits for the defaults.
+const defaultsPatience = time.Second
+
+// TeamLimits returns the limits of a team; nil if it has none, or if the name is empty.
+func TeamLimits(ctx context.Context, cluster *client.Cluster, team string) (*musterv1.TeamLimits, error) {
+	if team == "" {
+		return nil, nil
+	}
+	answer, err := cluster.Teams(ctx, &musterv1.TeamsRequest{})
+	for _, view := range answer.GetTeams() {
+		if view.Team == team {
+			return view.Limits, nil
+		}
+	}
+	return nil, err
+}
+
+// addDefaults adds the defaults of the caller's team to the specs of a dry run, if a cluster is
+// configured and answers.
+func addDefaults(c *base.Globals, cmd *cobra.Command, specs []*musterv1.WorldSpec) {
+	muster := c.ConfiguredClient()
+	if muster == nil {
+		return
+	}
+	defer muster.Close()
+	ctx, cancel := context.WithTimeout(cmd.Context(), min(c.Timeout, defaultsPatience))
+	defer cancel()
+	cluster := muster.Cluster()
+	caller, _ := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	team := caller.GetGrant().GetTeam()
+	limits, _ := TeamLimits(ctx, cluster, team)
+	if !fsm.HasDefaultResources(limits) {
+		return
+	}
+	status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+	var hosts *musterv1.HostsResponse
+	if status.GetState().GetSettings().GetUnrequestedDevices() == fsm.DevicesBySlot {
+		hosts, _ = cluster.Hosts(ctx, &musterv1.HostsRequest{PageSize: fsm.MaxPage})
+	}
+	for _, spec := range specs {
+		asks := fsm.DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
+		bringsGPU := func(h *musterv1.HostView) bool {
+			return asks.AllowsHost(h.Name) && fsm.BringsSlotGPU(&musterv1.HostRecord{Team: h.Team, Spec: h.Spec}, h.Labels, spec, team)
+		}
+		spec.Resources = fsm.WithDefaultResources(spec, limits, slices.ContainsFunc(hosts.GetHosts(), bringsGPU)).Resources
+	}
+}
