@@ -90,6 +90,7 @@ class Scheduler(unittest.TestCase):
         limits = operator.set_team("vision", default_cpus_per_gpu=8, default_memory_per_gpu="60G", default_memory_per_cpu="4G").team.limits
         self.assertEqual((8000, 60 << 30), (limits.default_milli_cpus_per_gpu, limits.default_memory_bytes_per_gpu))
         limits = operator.set_team("vision", reset=["default_cpus_per_gpu", "default_memory_per_gpu"]).team.limits
-        self.assertEqual((0, 0, 4 << 30), (limits.default_milli_cpus_per_gpu, limits.default_memory_bytes_per_gpu, limits.default_memory_bytes_per_cpu))
+        self.assertEqual((0, 0), (limits.default_milli_cpus_per_gpu, limits.default_memory_bytes_per_gpu))
+        self.assertEqual(4 << 30, limits.default_memory_bytes_per_cpu)
         operator.delete_team("vision")
         self.assertEqual([], member.teams())

@@ -42,5 +42,6 @@ def authenticate(server, session, envelope, mechanism, data):
 context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
 context.load_cert_chain(folder / "cert.pem", folder / "key.pem")
 security = {"ssl_context": context, "auth_require_tls": False} if scheme == "smtps" else {"tls_context": context, "require_starttls": True}
-Controller(Handler(), "127.0.0.1", port, server_hostname="relay", ready_timeout=60, authenticator=authenticate, auth_required=True, **security).start()
+login = {"authenticator": authenticate, "auth_required": True}
+Controller(Handler(), "127.0.0.1", port, server_hostname="relay", ready_timeout=60, **login, **security).start()
 threading.Event().wait()
