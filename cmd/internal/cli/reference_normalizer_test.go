@@ -67,6 +67,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`(?m) 0/[\d.]+ +0/[\d.]+[MGT]\b`), " 0/16  0/60.8G"}, // processors and memory of a host
 	{regexp.MustCompile(`(?m)  (enforced|only counted.*?)  +(yes|no|no: .*)$`), "  enforced  yes"},
 	{regexp.MustCompile(`(?m)^.* memory and processors are only counted, .*\n`), ""},
+	{regexp.MustCompile(`(?m)^note: (LIMITS|IMAGES) of .*\n`), ""},                              // what this machine lacks
 	{regexp.MustCompile(`(?m)^(\d+ +Alive .*?)(?: +\S+){3}( +\S+)$`), "$1  212K  212K  10ms$2"}, // the usage of a rank
 	{regexp.MustCompile(`(?m)^(\d+ +(?:Failed|Stopped|Completed) .*?)(?: +\S+){3}( +\S+)$`), "$1  -  1.5M  10ms$2"},
 	{regexp.MustCompile(`\bterm \d+`), "term 2"},

@@ -55,14 +55,17 @@ PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1 --restart all --backoff 0s --give-up-on 3 --hang-after 30s --gpus 0 --max-processes 500": dict(
         restart="all", backoff=0, give_up_on=3, hang_after=30, gpus=0, max_processes=500
     ),
-    "--procs 1 --mail-type fail,BEGIN --mail-user ann,bob@example.org": dict(mail_type="fail,BEGIN", mail_user=["ann", "bob@example.org"]),
-    "--procs 1 --mail-type ALL": dict(mail_type=["ALL"]),
     "--procs 1 --notify http://127.0.0.1:1/unused": dict(notify="http://127.0.0.1:1/unused"),
 }  # fmt: skip
 WITHOUT_PROGRAM: dict[str, dict[str, Any]] = {
     "--open --address tcp:a:1 --lease 9s --report-interval 500ms --start-timeout 1h --eviction never --delivery-timeout 20s": dict(
         open=True, address="tcp:a:1", lease=9, report_interval=0.5, start_timeout=3600, eviction=math.inf, delivery_timeout=20
     ),
+}
+# These need rules 6.
+WITH_MAIL: dict[str, dict[str, Any]] = {
+    "--mail-type fail,BEGIN --mail-user ann,bob@example.org": dict(mail_type="fail,BEGIN", mail_user=["ann", "bob@example.org"]),
+    "--mail-type ALL": dict(mail_type=["ALL"]),
 }
 # Texts that a flag and its keyword both take.
 TEXTS = [
@@ -87,7 +90,7 @@ class Settings(unittest.TestCase):
         flags = flags_of("world", "create")
         keywords = set(muster.WorldSettings.__annotations__)
         self.assertEqual(keywords - {"spec"}, set(map(keyword, flags)), "add the keyword to MoreSettings in _settings.py")
-        compared = set(re.findall(r"--([\w-]+)", " ".join([*PROGRAMS, *WITHOUT_PROGRAM])))
+        compared = set(re.findall(r"--([\w-]+)", " ".join([*PROGRAMS, *WITHOUT_PROGRAM, *WITH_MAIL])))
         self.assertEqual(flags, compared, "add the flag to PROGRAMS")
         flags |= {"file", "array", "after", "after-any", "dry-run"}  # these describe jobs, or submit nothing
         # test_jobs.py compares these.
@@ -107,6 +110,13 @@ class Settings(unittest.TestCase):
                 if command:
                     client.submit(command, name="w", **keywords)
                     self.assertEqual(server.upserts.pop(), server.command("submit", "--name", "w", *flags, "--", *command))
+
+    def test_same_mail_as_the_command(self) -> None:
+        server = Server(self, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=6))
+        client = server.client()
+        for flags, keywords in WITH_MAIL.items():
+            client.create_world("w", ["a"], **keywords)
+            self.assertEqual(server.upserts.pop(), server.command("world", "create", "w", "--procs", "1", *flags.split(), "--", "a"))
 
     def test_cluster_takes_them_for_the_same_world(self) -> None:
         for i, (flags, keywords) in enumerate(item for item in PROGRAMS.items() if "no=host" in item[0]):

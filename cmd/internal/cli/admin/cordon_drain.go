@@ -36,15 +36,15 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	req := &musterv1.ScheduleHostRequest{}
 	f := &scheduleFlags{verb: verb, request: req}
 	cmd := &cobra.Command{
-		Use:     verb + " HOST…",
+		Use:     verb + " HOST",
 		Example: "  muster " + verb + " node-c",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return base.ExactArgs("one host")(cmd, args)
+			if err := base.ExactArgs("one host")(cmd, args); err != nil {
+				return fmt.Errorf("%w, or one list such as gpu1,gpu4", err)
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, args []string) error { return f.run(c, cmd, args) },
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(c, cmd, args[0]) },
 	}
 	switch verb {
 	case "cordon":
@@ -94,14 +94,14 @@ type scheduled struct {
 
 // run checks the flags, and sends a request for each host. It waits for drains only after it has
 // begun all of them.
-func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, args []string) error {
+func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, list string) error {
 	if f.grace < 0 {
 		return parse.Usagef("--grace %v: give a duration above 0", f.grace)
 	}
 	if cmd.Flags().Changed("gpu") && len(f.request.Gpus) == 0 {
 		return parse.Usagef("--gpu is empty: name a GPU, or omit the flag for the whole host")
 	}
-	hosts, err := expandHosts(args)
+	hosts, err := expandHosts(list)
 	if err != nil {
 		return err
 	}
@@ -125,19 +125,19 @@ func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, args []string) 
 				t.Line("%s", r.text)
 			}
 		}
-		if isList := len(args) > 1 || hosts[0] != args[0]; isList {
+		if isList := hosts[0] != list; isList {
 			return c.Printer(cmd).Value(map[string]any{"hosts": results}, write)
 		}
 		return c.Printer(cmd).Message(results[0].answer, write)
 	})
 }
 
-// expandHosts returns the hosts that the arguments name, each once.
-func expandHosts(args []string) (hosts []string, _ error) {
-	if len(args) == 1 && !strings.ContainsAny(args[0], "[,") {
-		return args, nil // the cluster explains a wrong name
+// expandHosts returns the hosts that a list names, each once.
+func expandHosts(list string) (hosts []string, _ error) {
+	if !strings.ContainsAny(list, "[,") {
+		return []string{list}, nil // the cluster explains a wrong name
 	}
-	all, err := input.Hosts(strings.Join(args, ","))
+	all, err := input.Hosts(list)
 	if err != nil {
 		return nil, parse.Usagef("the list of hosts: %w", err)
 	}

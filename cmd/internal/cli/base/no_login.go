@@ -54,9 +54,11 @@ func (c *Globals) hasSecret() bool {
 }
 
 // NoAnswerHint is the advice for a caller whom no server has answered. Only a newcomer is sent to
-// `muster dev`: for a caller who has a cluster, that would start another one.
+// `muster dev`: for a caller with a login or a secret, that would start another one.
 func (c *Globals) NoAnswerHint() string {
-	if c.lacksLogin && !c.hasSecret() {
+	named, _ := c.ServerList()
+	usesLogin := len(named) == 0 && !c.lacksLogin
+	if !usesLogin && !c.hasSecret() {
 		return "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS."
 	}
 	return "Is a server running there? Start it again, or name others with --servers or MUSTER_SERVERS."

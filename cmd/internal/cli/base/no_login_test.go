@@ -38,6 +38,17 @@ func TestNoLogin_IsInTheError(t *testing.T) {
 	}
 }
 
+func TestNoAnswer_SendsNoHolderOfTheSecretToAnotherCluster(t *testing.T) {
+	c := newcomer(t, io.Discard)
+	c.Access.SecretFile = filepath.Join(t.TempDir(), "secret")
+	c.lacksLogin = true
+	require.Contains(t, c.NoAnswerHint(), "muster dev")
+
+	require.NoError(t, tlsconf.WritePrivate(c.Access.SecretFile, tlsconf.NewSecret().Text()))
+	require.NotContains(t, c.NoAnswerHint(), "muster dev")
+	require.NotContains(t, c.withLoginHint(client.ErrNoAnswer).Error(), "muster login")
+}
+
 func TestNoLogin_IsToldOnceWhileTheCommandWaits(t *testing.T) {
 	var log bytes.Buffer
 	c := newcomer(t, &log)

@@ -25,7 +25,7 @@ each task that has run, or name one, as in 7_3.
 
 CPU time is that of the job's last attempt. Memory is the peak of the node or rank that has used the
 most. The GPU figures come from the job's hosts, which keep them as long as its output.`,
-		Example: "  muster seff 7\n  muster seff $(muster sacct -nX --name report -o JobID) | tail -n +3",
+		Example: "  muster seff 7\n  muster seff 26 | tail +3",
 	}, syntax{options: options}, runSeff)
 }
 

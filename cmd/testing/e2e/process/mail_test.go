@@ -106,7 +106,7 @@ func TestMail(t *testing.T) {
 	})
 	t.Run("FAIL covers a hang", func(t *testing.T) {
 		u := ann(t)
-		u.sh("muster submit --name stuck --mail-type FAIL --hang-after 1s --on-hang report -- sleep 1000")
+		u.sh("muster submit --name stuck --mail-type FAIL --hang-after 1s,start=1s --on-hang report -- sleep 1000")
 		require.Contains(t, relay.await(u, "stuck", "hangs")[0].Text, "rank 0")
 		u.sh("muster cancel stuck")
 	})
