@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -139,7 +140,7 @@ func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *clie
 }
 
 // AttachTerminal connects this process's terminal to a remote command that was started with a
-// terminal. It returns nil if the command succeeds.
+// terminal, and to which keys is directed. It returns nil if the command succeeds.
 func AttachTerminal(ctx context.Context, cmd *cobra.Command, start *musterv1.ExecStart, running *client.Exec, keys *Keyboard) error {
 	return (&execFlags{start: start, stdin: true, tty: true, keyboard: keys}).attach(ctx, cmd, running)
 }
@@ -162,7 +163,7 @@ func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *cli
 		defer stopResizing()
 	}
 	if f.keyboard != nil {
-		f.keyboard.connect(in, running)
+		f.keyboard.read(in)
 	} else if !f.start.All {
 		go f.sendInput(running, in) // A read cannot be canceled, so this may last until the process exits.
 	}
@@ -205,18 +206,24 @@ func (f *execFlags) sendInput(running *client.Exec, in io.Reader) {
 
 // A Keyboard passes input on to the latest of several commands. A read cannot be canceled, so a
 // reader for each would lose a keystroke. The zero value is ready.
-type Keyboard struct{ to atomic.Pointer[client.Exec] }
+type Keyboard struct {
+	to     atomic.Pointer[client.Exec]
+	reader sync.Once
+}
 
-func (k *Keyboard) connect(in io.Reader, running *client.Exec) {
-	earlier := k.to.Swap(running)
-	if earlier != nil {
-		return
-	}
-	signal.Ignore(syscall.SIGTTIN) // as in sendInput
-	go func() {
-		_, _ = io.Copy(k, in)
-		_ = k.to.Load().CloseInput()
-	}()
+// Direct sends further input to a command. Call it before the user can see that the command runs,
+// or the first keystrokes would go to its predecessor.
+func (k *Keyboard) Direct(running *client.Exec) { k.to.Store(running) }
+
+// read starts the one reader of the input.
+func (k *Keyboard) read(in io.Reader) {
+	k.reader.Do(func() {
+		signal.Ignore(syscall.SIGTTIN) // as in sendInput
+		go func() {
+			_, _ = io.Copy(k, in)
+			_ = k.to.Load().CloseInput()
+		}()
+	})
 }
 
 // Write drops what is typed between two commands.

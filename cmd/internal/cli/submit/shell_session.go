@@ -162,6 +162,7 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 		s.attempt, s.order = world.Attempt, rank.Assignment.Order
 		running, failure = s.cluster.Exec(requestCtx, start)
 		if failure == nil {
+			s.keyboard.Direct(running)
 			fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s runs on %s\n", s.name, render.OneLine(rank.Machine))
 		}
 		return failure == nil || client.RefusalOf(failure).GetReason() == musterv1.Reason_REASON_FULL
