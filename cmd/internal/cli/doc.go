@@ -10,6 +10,7 @@
 //	inspect    jobs, ps, view, explain, watch, logs, exec, forward, ssh-config
 //	admin      cluster, state, hosts, team, queue, access, login and the like
 //	serve      server, host, dev, run, keep, mpirun
+//	setup      setup
 //	bench      bench
 //	bugreport  debug
 //

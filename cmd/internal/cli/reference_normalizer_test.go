@@ -81,6 +81,7 @@ var volatile = []struct {
 	{regexp.MustCompile(` \(after \d+ attempts\)`), ""},                                 // depends on the server that was asked first
 	{regexp.MustCompile(`(?m)^note: the leader's log does not take entries: .*\n`), ""}, // a busy disk
 	{regexp.MustCompile(`\bgo1\.\d+[a-z0-9.]*`), "go1.26"},
+	{regexp.MustCompile(`, commit [0-9a-f]{8}(\.dirty)?|  "commit": "[0-9a-f]{8}(\.dirty)?",\n`), ""}, // not every build has one
 	{regexp.MustCompile(`-dev\+[0-9a-f]{8}(\.dirty)?`), "-dev"},
 	{regexp.MustCompile(`version="(v[^" ]+)"`), "version=$1"}, // the log quotes one with a commit
 }

@@ -106,6 +106,12 @@ func (s *session) cluster() {
 	s.runs("muster debug --node n1 --profile heap heap.pprof")
 	s.hidden(func() { s.runs("rm report.tar.gz heap.pprof") })
 
+	s.command("setup server")
+	s.prose("[Install a cluster](../../guides/install.md) shows all steps.")
+	s.runs("muster setup server --node n2 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3 --dry-run -- --log-store wal")
+	s.command("setup host")
+	s.runs("muster setup host --dry-run -- --label partition=gpu --check 'nvidia-smi -L'")
+
 	s.command("health")
 	s.runs("muster health 127.0.0.1:7380")
 	s.until("muster health --ready 127.0.0.1:7381", func(out string) bool { return out == "ok\n" })

@@ -12,6 +12,7 @@ import (
 	"muster/cmd/internal/cli/inspect"
 	"muster/cmd/internal/cli/jobs"
 	"muster/cmd/internal/cli/serve"
+	"muster/cmd/internal/cli/setup"
 	"muster/cmd/internal/cli/submit"
 	"muster/cmd/internal/parse"
 )
@@ -111,7 +112,7 @@ func sections() []section {
 			"host": serve.NewHost, "hosts": admin.NewHosts,
 			"cordon": schedule("cordon"), "uncordon": schedule("uncordon"), "drain": schedule("drain"),
 		}},
-		{"Servers", map[string]builder{"server": serve.NewServer, "dev": serve.NewDev, "health": admin.NewHealth}},
+		{"Servers", map[string]builder{"server": serve.NewServer, "dev": serve.NewDev, "health": admin.NewHealth, "setup": setup.New}},
 		{"Cluster", map[string]builder{
 			"status": admin.NewStatus, "alarm": admin.NewAlarm, "cluster": admin.NewCluster, "state": admin.NewState,
 			"stop": jobs.NewStop, "start": jobs.NewStart, "debug": bugreport.New,

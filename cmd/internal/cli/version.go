@@ -22,31 +22,46 @@ var version = release
 // buildName appends the commit to a version number that ends in -dev, so that `muster cluster
 // upgrade-check` can distinguish unreleased binaries. info may be nil.
 func buildName(number string, info *debug.BuildInfo) string {
-	if info == nil || !strings.HasSuffix(number, "-dev") {
+	commit := commitOf(info)
+	if commit == "" || !strings.HasSuffix(number, "-dev") {
 		return number
+	}
+	return number + "+" + commit
+}
+
+// commitOf returns the commit from which a binary was built, with ".dirty" if the tree had changes.
+// It is empty if the build has no such record. info may be nil.
+func commitOf(info *debug.BuildInfo) string {
+	if info == nil {
+		return ""
 	}
 	var commit, dirty string
 	for _, s := range info.Settings {
 		if s.Key == "vcs.revision" {
-			commit = fmt.Sprintf("+%.8s", s.Value)
+			commit = fmt.Sprintf("%.8s", s.Value)
 		} else if s.Key == "vcs.modified" && s.Value == "true" {
 			dirty = ".dirty"
 		}
 	}
-	return number + commit + dirty
+	return commit + dirty
 }
 
 func newVersion(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Show the version of this binary",
+		Short: "Show the version of this binary, and the commit from which it was built",
 		Example: `  muster version
   muster version -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.Printer(cmd).Value(map[string]string{"version": version, "go": runtime.Version()}, func(t *render.Buffer) {
-				t.Line("muster %s (%s)", version, runtime.Version())
-			})
+			info, _ := debug.ReadBuildInfo()
+			facts := map[string]string{"version": version, "go": runtime.Version()}
+			build := runtime.Version()
+			if commit := commitOf(info); commit != "" {
+				facts["commit"] = commit
+				build += ", commit " + commit
+			}
+			return c.Printer(cmd).Value(facts, func(t *render.Buffer) { t.Line("muster %s (%s)", version, build) })
 		},
 	}
 }

@@ -44,4 +44,6 @@ func TestBuildName(t *testing.T) {
 	require.Equal(t, "v1.2.0-dev+0123abcd", buildName("v1.2.0-dev", built("false")))
 	require.Equal(t, "v1.2.0-dev+0123abcd.dirty", buildName("v1.2.0-dev", built("true")))
 	require.Equal(t, "v1.2.0", buildName("v1.2.0", built("false")))
+	require.Equal(t, "0123abcd.dirty", commitOf(built("true")))
+	require.Empty(t, commitOf(nil))
 }

@@ -91,6 +91,7 @@ var rules = []rule{
 	command("admin", cli+"base", cli+"lookup", in+"statefile", "system/migrate", "system/webhook"),
 	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", child+"keeper", child+"mpirun", in+"slurm",
 		"raftnode/storage", "system/webhook"),
+	command("setup", cli+"base", cli+"admin", cli+"serve", "go.yaml.in/yaml/v3"),
 	command("bench", cli+"base", in+"bench/**"),
 	command("attend", cli+"base"),
 	command("bugreport", cli+"base"),

@@ -1,0 +1,10 @@
+// Package setup has the commands that configure an installed machine as a server or a host, and
+// start its systemd service. A package or deploy/systemd/install.sh has already created the users,
+// the units and the files in /etc/muster.
+//
+// Both commands can be repeated. They edit only the settings that the caller names, and print each
+// change. Once a service has state, changing an existing value requires --force. They never restart
+// a running service, since that could cost a quorum or stop jobs.
+//
+// machine.go has all access to the system, so that tests can replace it.
+package setup

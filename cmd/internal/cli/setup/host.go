@@ -1,0 +1,227 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/admin"
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/serve"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/sys/atomicfile"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/smallfile"
+)
+
+// These are the paths and the variable of muster-host.service.
+const (
+	hostConfig        = "/etc/muster/host.env"
+	hostStateDir      = "/var/lib/muster-host"
+	defaultInvitation = "/etc/muster/host.invitation"
+	flagsVariable     = "HOST_FLAGS"
+)
+
+// flagsLine matches the assignment of flagsVariable with its continuation lines.
+const flagsLine = `^` + flagsVariable + `=((?:.*\\\n)*.*)\n`
+
+type hostRun struct {
+	run
+	agent *cobra.Command // has the values of the flags after "--"
+}
+
+func newHost(c *base.Globals, m machine) *cobra.Command {
+	r := &hostRun{run: run{machine: m, c: c, unit: "muster-host"}}
+	return r.command(&cobra.Command{
+		Use:   "host [INVITATION-FILE|-] [-- FLAGS]",
+		Short: "Configure this machine as a host, and start its service",
+		Long: `Configure this machine as a host, and start the agent's systemd service. Run the command as root.
+
+A host joins with an invitation from 'muster access add NAME --role host'. Copy the invitation to
+/etc/muster/host.invitation, or pass it in a file or on stdin. The command exchanges the invitation
+for a token, and then deletes /etc/muster/host.invitation. A host that has a valid token keeps it.
+
+Any flags of 'muster host' that follow -- become HOST_FLAGS in /etc/muster/host.env.
+You can repeat the command. It does not restart a running agent, since that would stop its jobs.`,
+		Example: `  muster setup host
+  muster setup host pool.invitation -- --label partition=gpu --fence-gpus
+  muster setup host --dry-run -- --label partition=gpu --check 'nvidia-smi -L'`,
+	}, r.setUp)
+}
+
+func (r *hostRun) setUp() error {
+	wanted, err := r.wanted()
+	if err != nil {
+		return err
+	}
+	if r.dryRun {
+		r.reportDryRun(hostConfig, wanted)
+		return nil
+	}
+	if err := r.checkInstalled(hostConfig); err != nil {
+		return err
+	}
+	text, err := smallfile.Read(r.path(hostConfig))
+	if err != nil {
+		return err
+	}
+	access := admin.AgentAccess(r.path(hostStateDir), false)
+	_, err = os.Stat(access.TokenFile)
+	hasToken := err == nil
+	changes := changesOf(map[string]string{flagsVariable: assignedFlags(text)}, wanted)
+	if err := r.permit(hostConfig, changes, hasToken); err != nil {
+		return err
+	}
+	if err := r.logIn(access, hasToken); err != nil {
+		return err
+	}
+	for _, c := range changes {
+		text = withEntry(text, flagsLine, flagsVariable+"="+c.value+"\n")
+		if err := r.replace(hostConfig, text, func(string) error { return nil }); err != nil {
+			return err
+		}
+	}
+	r.report(hostConfig, changes)
+	wasRunning, err := r.start()
+	if err != nil {
+		return err
+	}
+	r.suggestNext(wasRunning && len(changes) > 0)
+	return nil
+}
+
+// wanted returns the assignment of flagsVariable, or nothing if the command line has no "--".
+func (r *hostRun) wanted() ([]setting, error) {
+	r.agent = serve.NewHost(&base.Globals{})
+	if _, err := r.serviceFlags(r.agent, "login", "state-dir"); err != nil {
+		return nil, err
+	}
+	if strings.ContainsFunc(strings.Join(r.serviceArgs, ""), unicode.IsControl) {
+		return nil, parse.Usagef("after --: a value contains a line break or another control character; put a long --check into a script")
+	}
+	if r.cmd.ArgsLenAtDash() < 0 {
+		return nil, nil
+	}
+	return []setting{{flagsVariable, quoteForSystemd(r.serviceArgs)}}, nil
+}
+
+// assignedFlags returns the value of flagsVariable as the file has it, with its quotation marks.
+func assignedFlags(text string) (value string) {
+	for _, match := range regexp.MustCompile("(?m)"+flagsLine).FindAllStringSubmatch(text+"\n", -1) {
+		value = strings.TrimSpace(match[1])
+	}
+	if value == `""` {
+		return ""
+	}
+	return value
+}
+
+// quoteForSystemd returns the value of a variable that expands to exactly these words. systemd
+// unquotes twice: when it reads the environment file, and when it splits the variable in ExecStart.
+func quoteForSystemd(words []string) string {
+	if len(words) == 0 {
+		return ""
+	}
+	inWord := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
+	inFile := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`)
+	var quoted []string
+	for _, word := range words {
+		if word == "" || strings.ContainsAny(word, ` '"\`) {
+			word = "'" + inWord.Replace(word) + "'"
+		}
+		quoted = append(quoted, word)
+	}
+	return `"` + inFile.Replace(strings.Join(quoted, " ")) + `"`
+}
+
+// logIn ensures that the agent has a token which the cluster accepts. The agent could redeem an
+// invitation itself, but its errors would then appear only in the journal.
+func (r *hostRun) logIn(access client.Config, hasToken bool) error {
+	invitation, err := r.invitation()
+	if err != nil {
+		return err
+	}
+	if !hasToken && invitation == "" {
+		return fmt.Errorf("this host has no invitation: copy one to %s, or pass it in a file; "+
+			"to create one, run on a server: muster access add pool --role host --uses N", defaultInvitation)
+	}
+	ctx, cancel := context.WithTimeout(r.cmd.Context(), r.c.Timeout)
+	defer cancel()
+	if hasToken {
+		name, err := r.identity(ctx, access)
+		if err == nil {
+			r.did("Kept the token of %s.", name)
+			return r.deleteInvitation()
+		}
+		isRejected := client.Denied(err) || client.Unrecognized(err)
+		if !isRejected || invitation == "" {
+			return fmt.Errorf("cannot use the token in %s: %w", access.TokenFile, err)
+		}
+	}
+	if err := atomicfile.Mkdir(filepath.Dir(access.TokenFile)); err != nil {
+		return err
+	}
+	name := cmp.Or(r.agent.Flag("machine").Value.String(), r.hostname)
+	answer, err := admin.LogIn(ctx, r.c, "-", strings.NewReader(invitation), name, access.TokenFile)
+	if err != nil {
+		return err
+	}
+	r.did("Logged in as %s.", answer.GetName())
+	if answer.GetGrant().GetRole() != musterv1.Grant_ROLE_HOST {
+		r.c.Warn("the invitation was not created with --role host; revoke it, and repeat this command with the invitation of a host")
+	}
+	return r.deleteInvitation()
+}
+
+// invitation returns the text of the caller's invitation, or "" if there is none.
+func (r *hostRun) invitation() (string, error) {
+	if r.source != "" {
+		return r.readSource("invitation")
+	}
+	text, err := smallfile.Read(r.path(defaultInvitation))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	return text, err
+}
+
+func (r *hostRun) identity(ctx context.Context, access client.Config) (string, error) {
+	muster, err := r.c.NewClient(access)
+	if err != nil {
+		return "", err
+	}
+	defer muster.Close()
+	answer, err := muster.Cluster().WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	return answer.GetName(), err
+}
+
+// deleteInvitation deletes the default invitation, with which other machines could still join.
+func (r *hostRun) deleteInvitation() error {
+	if r.source != "" || !r.has(defaultInvitation) {
+		return nil
+	}
+	if err := os.Remove(r.path(defaultInvitation)); err != nil {
+		return err
+	}
+	r.did("Deleted %s.", defaultInvitation)
+	return nil
+}
+
+func (r *hostRun) suggestNext(needsRestart bool) {
+	if needsRestart {
+		r.suggest("Drain this host, since a restart stops its jobs. Then apply the changes: systemctl restart %s", r.unit)
+		return
+	}
+	r.suggest("On a server, list the hosts: muster hosts")
+	r.suggest("On a server, run a job: muster submit --wait -- hostname")
+}

@@ -1,0 +1,228 @@
+package setup
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/serve"
+	"muster/cmd/internal/parse"
+	"muster/transport/smallfile"
+)
+
+const (
+	serverConfig = "/etc/muster/server.yaml"
+	serverUser   = "muster"
+)
+
+type serverRun struct {
+	run
+	node, peers, join string
+}
+
+func newServer(c *base.Globals, m machine) *cobra.Command {
+	r := &serverRun{run: run{machine: m, c: c, unit: "muster-server"}}
+	cmd := r.command(&cobra.Command{
+		Use:   "server [SECRET-FILE|-] [-- FLAGS]",
+		Short: "Configure this machine as a server, and start its service",
+		Long: `Configure this machine as a server, and start its systemd service. Run the command as root on each
+server, with the same --peers. To add a server to a running cluster, use --join instead.
+
+All servers share one secret, which 'muster secret new' creates. Copy the secret to
+/var/lib/muster/secret, or pass it in a file or on stdin. An existing secret is never replaced.
+
+The command writes the settings to /etc/muster/server.yaml, including any flags of 'muster server'
+that follow --. It checks the new configuration first, and keeps all other lines of the file.
+You can repeat the command. It does not restart a running server.`,
+		Example: `  muster setup server --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
+  ssh n1 cat /var/lib/muster/secret | muster setup server - --join 10.0.0.1
+  muster setup server --node n2 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3 --dry-run -- --log-store wal`,
+	}, r.setUp)
+	flagdef.Text(cmd, &r.node, "node", "", "name of this server (default: the short host name, or the peer with an address of this machine)")
+	flagdef.List(cmd, &r.peers, "peers", "", "all servers of a new cluster, as NAME=HOST[:PORT], separated by commas")
+	flagdef.List(cmd, &r.join, "join", "", "addresses of running servers whose cluster this server joins")
+	return cmd
+}
+
+func (r *serverRun) setUp() error {
+	wanted, err := r.wanted()
+	if err != nil {
+		return err
+	}
+	if r.dryRun {
+		r.reportDryRun(serverConfig, wanted)
+		return nil
+	}
+	if err := r.checkInstalled(serverConfig); err != nil {
+		return err
+	}
+	current, err := readServerConfig(r.path(serverConfig))
+	if err != nil {
+		return err
+	}
+	hasRun := current["data-dir"] != "" && r.has(current["data-dir"])
+	if !hasRun && r.peers == "" && r.join == "" {
+		return parse.Usagef("specify --peers for a new cluster, or --join to add this server to a running one")
+	}
+	changes := changesOf(current, wanted)
+	if err := r.permit(serverConfig, changes, hasRun); err != nil {
+		return err
+	}
+	owner, err := r.lookUp(serverUser)
+	if err != nil {
+		return err
+	}
+	if err := r.placeSecret(cmp.Or(current["secret-file"], defaultSecret), owner); err != nil {
+		return err
+	}
+	if err := r.writeConfig(changes, owner); err != nil {
+		return err
+	}
+	wasRunning, err := r.start()
+	if err != nil {
+		return err
+	}
+	r.suggestNext(wasRunning && len(changes) > 0)
+	return nil
+}
+
+// wanted returns the settings that the command line asks for.
+func (r *serverRun) wanted() ([]setting, error) {
+	wanted, err := r.membership()
+	if err != nil {
+		return nil, err
+	}
+	flags, err := r.serviceFlags(serve.NewServer(&base.Globals{}), "node", "peers", "join", "config", "check")
+	for _, flag := range flags { // As on a command line, the last value wins.
+		wanted = slices.DeleteFunc(wanted, func(s setting) bool { return s.key == flag.key })
+		wanted = append(wanted, flag)
+	}
+	return wanted, err
+}
+
+// membership returns the settings for --node, --peers and --join.
+func (r *serverRun) membership() ([]setting, error) {
+	switch {
+	case r.peers != "" && r.join != "":
+		return nil, parse.Usagef("specify either --peers or --join")
+	case r.peers != "":
+		return r.asPeer()
+	case r.join != "":
+		servers, warning, err := parse.Servers("--join", r.join)
+		parse.Warn(r.cmd.ErrOrStderr(), warning)
+		return []setting{{"node", cmp.Or(r.node, r.shortName())}, {"peers", ""}, {"join", strings.Join(servers, ",")}}, err
+	case r.node != "":
+		return nil, parse.Usagef("--node requires --peers or --join")
+	}
+	return nil, nil
+}
+
+func (r *serverRun) asPeer() ([]setting, error) {
+	peers, warnings, err := parse.Peers(r.peers)
+	if err != nil {
+		return nil, err
+	}
+	if len(warnings) > 0 { // Only a server tolerates a wrong address, for the sake of old configurations.
+		return nil, parse.Usagef("%s", warnings[0])
+	}
+	var entries, withOwnAddress []string
+	ports := map[string]string{}
+	for _, peer := range peers {
+		host, port, _ := net.SplitHostPort(peer.Address)
+		entries = append(entries, peer.Name+"="+peer.Address)
+		ports[peer.Name] = port
+		if r.isOwn(host) {
+			withOwnAddress = append(withOwnAddress, peer.Name)
+		}
+	}
+	node := cmp.Or(r.node, r.shortName())
+	if r.node == "" && len(withOwnAddress) == 1 {
+		node = withOwnAddress[0]
+	}
+	if ports[node] == "" {
+		return nil, parse.Usagef("--peers does not list this server, %q: add it, or name it with --node", node)
+	}
+	return []setting{{"node", node}, {"peers", strings.Join(entries, ",")}, {"join", ""}, {"listen", ":" + ports[node]}}, nil
+}
+
+// isOwn reports whether host is the name or an IP address of this machine.
+func (r *serverRun) isOwn(host string) bool {
+	if host == r.hostname || host == r.shortName() {
+		return true
+	}
+	addresses, _ := net.InterfaceAddrs() // Without them, the host name decides.
+	return slices.ContainsFunc(addresses, func(address net.Addr) bool {
+		network, ok := address.(*net.IPNet)
+		return ok && network.IP.Equal(net.ParseIP(host))
+	})
+}
+
+func readServerConfig(path string) (map[string]string, error) {
+	entries, err := parse.YAMLMapping(path)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", path, err)
+	}
+	values := map[string]string{}
+	for pair := range slices.Chunk(entries, 2) {
+		values[parse.OptionName(pair[0].Value)], _ = parse.FlagText(pair[1]) // The check reports a wrong value.
+	}
+	return values, nil
+}
+
+// writeConfig applies the changes to the file, if the server would start with the result.
+func (r *serverRun) writeConfig(changes []change, owner *syscall.Credential) error {
+	check := func(path string) error {
+		out, err := r.execute(r.cmd.Context(), owner, ownBinary, "server", "--config", path, "--check")
+		if err != nil {
+			return fmt.Errorf("the configuration failed its check, so %s is unchanged: %w\n%s",
+				serverConfig, err, strings.ReplaceAll(strings.TrimSpace(out), path, serverConfig))
+		}
+		return nil
+	}
+	text, err := smallfile.Read(r.path(serverConfig))
+	if err != nil {
+		return err
+	}
+	for _, c := range changes {
+		text = withYAML(text, c.setting)
+	}
+	if len(changes) == 0 {
+		err = check(r.path(serverConfig))
+	} else {
+		err = r.replace(serverConfig, text, check)
+	}
+	if err == nil {
+		r.report(serverConfig, changes)
+	}
+	return err
+}
+
+// withYAML replaces a top-level key of a YAML text, with the indented lines and items below it.
+func withYAML(text string, s setting) string {
+	var entry []byte
+	if s.value != "" {
+		entry, _ = yaml.Marshal(map[string]string{s.key: s.value}) // strings always marshal
+	}
+	return withEntry(text, `^`+regexp.QuoteMeta(s.key)+` *:.*\n(?:[ -].*\n)*`, string(entry))
+}
+
+func (r *serverRun) suggestNext(needsRestart bool) {
+	if needsRestart {
+		r.suggest("Apply the changes, on one server at a time: systemctl restart %s", r.unit)
+		return
+	}
+	if r.peers != "" {
+		r.suggest("Run this command on the other servers. The cluster forms when all of them are running.")
+	}
+	r.suggest("Check the cluster: muster status")
+	r.suggest("Invite N hosts: muster access add pool --role host --uses N > %s", defaultInvitation)
+}
