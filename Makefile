@@ -49,6 +49,8 @@ NUMBER = $(shell sed -n 's/^const release = "\(.*\)"/\1/p' cmd/internal/cli/vers
 BUILT_FROM = $(shell commit=$$(git rev-parse HEAD 2>/dev/null) && echo "+$${commit:0:8}$$(git status --porcelain | sed -n '1s/.*/.dirty/p')")
 VERSION ?= $(NUMBER)$(if $(filter %-dev,$(NUMBER)),$(BUILT_FROM))
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+# Its packages for Linux. With FORMATS= it builds only archives, and does not download nfpm.
+FORMATS ?= deb rpm
 
 # "make install" writes below DESTDIR and PREFIX.
 PREFIX ?= /usr/local
@@ -57,6 +59,9 @@ DESTDIR ?=
 TOOLS := $(CURDIR)/.build/tools
 BUF := $(TOOLS)/buf
 STATICCHECK := $(TOOLS)/staticcheck
+NFPM := $(TOOLS)/nfpm
+GOVULNCHECK := $(TOOLS)/govulncheck
+ACTIONLINT := $(TOOLS)/actionlint
 TESTRUN := $(TOOLS)/testrun
 PLUGINS := $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc
 NODE_TOOLS := .build/ui/node_modules
@@ -73,8 +78,24 @@ RARE_GC := 400
 build keeper lint regenerate test test-race histories fuzz check-gates check-replay sim raft-search disk-search check-mutants sim-mutants raft-mutants disk-mutants check-compat: export GOGC := $(RARE_GC)
 $(TOOLS)/% $(CURDIR)/.build/released/%: export GOGC := $(RARE_GC)
 
+# "make help" lists a target under the first title whose pattern it matches.
+HELP_GROUPS := \
+	'Build and try=^(help|build|install|demo|cluster|cluster-stop|clean|generate|console-pictures)$$' \
+	'Test=^test' \
+	'Check the source=^(lint.*|vuln|check-(generate|console|compat))$$' \
+	'Search for bugs=^(sim.*|raft-.*|disk-.*|check-.*|histories|fuzz|torture)$$' \
+	'Measure=^(bench.*|failover|heal|soak)$$' \
+	'Release=.'
+
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@printf '%s\n' $(HELP_GROUPS) | awk -F = ' \
+		NR == FNR { title[++groups] = $$1; pattern[groups] = $$2; next } \
+		/^[a-z-]+:.*## / { \
+			target = $$0; sub(/:.*/, "", target); sub(/.*## /, ""); \
+			for (group = 1; target !~ pattern[group]; group++); \
+			lines[group] = lines[group] sprintf("  make %-18s %s\n", target, $$0) \
+		} \
+		END { for (group = 1; group <= groups; group++) printf "%s:\n%s\n", title[group], lines[group] }' - $(MAKEFILE_LIST)
 
 build: keeper ## build the static binary ./muster
 	go build -ldflags "-s -w" -o muster ./cmd/muster
@@ -91,10 +112,10 @@ install: $(if $(shell command -v go),build) ## install the binary and shell comp
 	./muster completion zsh | install -D -m 644 /dev/stdin "$(INSTALLED)/share/zsh/site-functions/_muster"
 	./muster completion fish | install -D -m 644 /dev/stdin "$(INSTALLED)/share/fish/vendor_completions.d/muster.fish"
 
-dist: build ## build the archives of a release for PLATFORMS in .build/dist, and the wheel if Python can
+dist: build $(if $(FORMATS),$(NFPM)) ## build the archives and packages of a release for PLATFORMS in .build/dist, and the wheel if Python can
 	@if $(PYTHON) -c 'import wheel, setuptools.config.pyprojecttoml' 2>/dev/null; then $(MAKE) --no-print-directory wheel; else \
 		rm -f .build/dist/muster-*.whl; echo "the Python wheel is left out: install python3-setuptools and python3-wheel" >&2; fi
-	deploy/dist.sh .build/dist "$(VERSION)" $(PLATFORMS)
+	FORMATS='$(FORMATS)' NFPM='$(NFPM)' deploy/dist.sh .build/dist "$(VERSION)" $(PLATFORMS)
 
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
 # build it again before tests that start programs.
@@ -189,12 +210,20 @@ test-long-only: build cdi-hook $(TESTRUN) ## run only the tests that take minute
 		-skip '^Test(Mutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
 
 # The last step bypasses the test cache, because these tests read every file of the tree.
-lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and English
+lint: $(STATICCHECK) $(ACTIONLINT) ## check formatting, vet, staticcheck, the workflow, imports, purity and English
 	@unformatted=$$(find . -name '*.go' -not -path './.*' -print0 | xargs -0 gofmt -l); \
 	if [ -n "$$unformatted" ]; then echo "not formatted; run gofmt -w on:"; echo "$$unformatted"; exit 1; fi
 	go vet ./...
 	$(STATICCHECK) ./...
+	$(ACTIONLINT) .github/workflows/*.yml
 	go test -count=1 ./cmd/testing/lint
+
+# Its result changes with the database, so it is not part of .ci/run.
+.PHONY: vuln
+vuln: keeper $(GOVULNCHECK) ## check the binary's code for known vulnerabilities; needs the network, or a copy of the database in VULNDB
+	@code=0; $(GOVULNCHECK) $(if $(VULNDB),-db '$(VULNDB)') ./cmd/muster ./cmd/keeper || code=$$?; \
+	if [[ $$code != [03] ]]; then echo "nothing was checked; if the database is unreachable, copy it and set VULNDB=file:///PATH" >&2; fi; \
+	exit $$code
 
 .PHONY: lint-python
 lint-python: ## check new Python files with ruff and mypy; needs both, or micromamba
@@ -404,6 +433,15 @@ $(NODE_TOOLS): .ci/tools/ui/package.json .ci/tools/ui/package-lock.json
 
 $(STATICCHECK): .ci/tools/staticcheck/go.mod .ci/tools/staticcheck/go.sum
 	go build -modfile=.ci/tools/staticcheck/go.mod -o $@ honnef.co/go/tools/cmd/staticcheck
+
+$(NFPM): .ci/tools/nfpm/go.mod .ci/tools/nfpm/go.sum
+	go build -modfile=$< -o $@ github.com/goreleaser/nfpm/v2/cmd/nfpm
+
+$(GOVULNCHECK): .ci/tools/govulncheck/go.mod .ci/tools/govulncheck/go.sum
+	go build -modfile=$< -o $@ golang.org/x/vuln/cmd/govulncheck
+
+$(ACTIONLINT): .ci/tools/actionlint/go.mod .ci/tools/actionlint/go.sum
+	go build -modfile=$< -o $@ github.com/rhysd/actionlint/cmd/actionlint
 
 .PHONY: cdi-hook
 cdi-hook: $(TOOLS)/nvidia-cdi-hook

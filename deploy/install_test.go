@@ -1,9 +1,11 @@
 package deploy
 
 import (
+	"debug/buildinfo"
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -45,6 +47,18 @@ func runsJob(t *testing.T, bin string) {
 	}
 }
 
+// requireNotices requires a license for each module that the linker has recorded in a binary.
+func requireNotices(t *testing.T, binary, notices string) {
+	t.Helper()
+	info, err := buildinfo.ReadFile(binary)
+	require.NoError(t, err)
+	require.NotEmpty(t, info.Deps)
+	for _, module := range info.Deps {
+		require.True(t, strings.Contains(notices, "\n==== "+module.Path+"@"+module.Version+"/"), module.Path)
+	}
+	require.Regexp(t, `==== github.com/hashicorp/raft@\S+ ====\n\n(.*\n){0,3}Mozilla Public License`, notices)
+}
+
 func TestInstall_FromAClone(t *testing.T) {
 	t.Parallel()
 	source, prefix, stage := clone(t), filepath.Join(t.TempDir(), "my tools"), t.TempDir()
@@ -62,12 +76,15 @@ func TestInstall_FromAClone(t *testing.T) {
 func TestInstall_FromAnArchiveBuiltWithoutPython(t *testing.T) {
 	t.Parallel()
 	source, unpacked := clone(t), t.TempDir()
-	out := run(t, "", "make", "-C", source, "dist", "VERSION=v1.2.3", "PLATFORMS=linux/"+runtime.GOARCH, "PYTHON=no-python")
+	out := run(t, "", "make", "-C", source, "dist", "VERSION=v1.2.3", "PLATFORMS=linux/"+runtime.GOARCH, "PYTHON=no-python", "FORMATS=")
 	require.Contains(t, out, "the Python wheel is left out")
 	run(t, "", "sh", "-c", `cd "$0" && sha256sum --check SHA256SUMS && tar -xf *.tar.gz -C "$1" --strip-components 1`,
 		source+"/.build/dist", unpacked)
 	require.NoError(t, os.RemoveAll(source))
 
-	require.Contains(t, run(t, "", unpacked+"/muster", "version"), "muster v1.2.3 ")
+	commit := run(t, "", "git", "rev-parse", "HEAD")[:8]
+	require.Regexp(t, `^muster v1\.2\.3 \(go.*, commit `+commit+`\)`, run(t, "", unpacked+"/muster", "version"))
+	require.FileExists(t, unpacked+"/proto/muster/v1/member.proto")
+	requireNotices(t, unpacked+"/muster", read(t, unpacked+"/THIRD_PARTY_NOTICES"))
 	runsJob(t, unpacked)
 }

@@ -53,7 +53,7 @@ func TestRelease(t *testing.T) {
 	t.Run("ThreeMachines", func(t *testing.T) {
 		need.Command(t, "install systemd", "systemctl", "--version")
 		need.Command(t, "install prometheus", "prometheus", "--version")
-		run(t, "", "./dist.sh", dist+"/next", "v1.3.0", "linux/"+runtime.GOARCH)
+		run(t, "", "./dist.sh", dist+"/next", "v1.5.0", "linux/"+runtime.GOARCH)
 		script := read(t, "testdata/machines.sh") + read(t, "testdata/runbooks.sh") + "set_up\nis_supervised\nis_backed_up\nstart_job\n"
 		script += fmt.Sprintf("use_gpus '%s'\n", fakegpu.New(t, 2).Dir)
 		for _, query := range dashboardQueries(t) {

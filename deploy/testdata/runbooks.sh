@@ -41,10 +41,10 @@ upgrade_and_back() {
 	follow runbooks/upgrade 1
 	for n in n1 n2 n3; do cp "$DIST/next/SHA256SUMS" "$LAB/machines/$n/root"; done
 	follow runbooks/upgrade 2
-	roll 3 4 v1.3.0
+	roll 3 4 v1.5.0
 	follow runbooks/upgrade 2 # a repetition keeps the old binary
 	follow runbooks/upgrade 5
-	agents_run v1.3.0
+	agents_run v1.5.0
 	is_unharmed
 	follow runbooks/upgrade 6
 	roll 7 8 v1.2.3

@@ -9,7 +9,7 @@ import (
 
 var (
 	image   = flag.String("image", "", "directory that .ci/systemd-image has built")
-	files   = flag.String("files", "", "tar file with the archive of a release and its SHA256SUMS")
+	files   = flag.String("files", "", "tar file with the archive and the .deb of a release, and their SHA256SUMS")
 	journal = flag.String("journal", "", "file that receives the guest's console and journal")
 )
 

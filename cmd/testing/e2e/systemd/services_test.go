@@ -20,8 +20,11 @@ func TestAgent_ReloadKeepsRanksAndLimits(t *testing.T) {
 	m := installed(t)
 	agent, stays, ranks := m.agent("MainPID"), m.start("bob", ""), m.startLimited()
 
-	runsInstalled := fmt.Sprintf("test /proc/%s/exe -ef /usr/local/bin/muster", agent)
-	m.run("muster/deploy/systemd/install.sh; ! " + runsInstalled)
+	runsInstalled := fmt.Sprintf("test /proc/%s/exe -ef /usr/bin/muster", agent)
+	server := m.run("systemctl show -P MainPID muster-server")
+	require.Contains(t, m.run(installPackage+"; ! "+runsInstalled), "systemctl reload muster-host") // dpkg treats it as an upgrade
+	require.Equal(t, server, m.run("systemctl show -P MainPID muster-server"))
+	m.requireUnits("enabled active")
 	m.run("systemctl reload muster-host")
 	m.await(runsInstalled)
 

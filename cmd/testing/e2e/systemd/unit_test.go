@@ -80,7 +80,7 @@ func TestUnit_OnlyTheDropInAllowsContainers(t *testing.T) {
 		echo 0 100000 65536 | map-users /proc/$!/uid_map >/dev/null && echo mapped; kill $!
 		unshare --map-root-user --uts hostname inside && echo named`
 	require.NotRegexp(t, "mapped|named", m.start("ann", "").output(contain))
-	m.dropIn(m.run("cat muster/deploy/systemd/containers.conf"))
+	m.dropIn(m.run("cat /usr/share/muster/deploy/systemd/containers.conf"))
 	require.Equal(t, "mapped\nnamed", m.start("ann", "").output(contain))
 }
 
