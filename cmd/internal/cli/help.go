@@ -18,18 +18,18 @@ Usage:
 
   login     Log in with an invitation
   submit    Run a program on the pool: muster submit --gpus 1 -- python3 a.py
-  sbatch    Submit a script for Slurm; squeue, srun and others are there too
+  sbatch    Submit a Slurm script (squeue, srun and others also work)
   shell     Open a shell on the pool
   jobs      List your jobs
   logs      Print the output of a job
-  explain   Show why a job waits, hangs or has failed
+  explain   Show why a job is waiting, hanging or has failed
   exec      Run a command inside a job
-  wait      Wait until jobs have ended
-  cancel    Stop jobs, or take them out of the queue
+  wait      Wait for jobs to finish
+  cancel    Stop jobs, or remove them from the queue
   hosts     List the machines and their GPUs
   ui        Open the console in a browser
 
-See 'muster --help' for all commands, and 'muster COMMAND -h' for one of them.
+See 'muster --help' for all commands, and 'muster COMMAND -h' for details.
 `
 
 // setHelp makes `muster` and `muster -h` print shortHelp, and wraps the flags of all other help.

@@ -22,14 +22,16 @@ import (
 func newRoot(c *base.Globals) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
-		Short: "Run and supervise groups of ranked processes",
-		Long: `Muster runs and supervises groups of ranked processes across machines.
+		Short: "Run and supervise distributed jobs",
+		Long: `Muster runs and supervises distributed jobs across a pool of machines.
 
-Begin with 'muster login' and 'muster submit -- PROGRAM'. Then 'muster jobs' lists your jobs, 'muster logs'
-prints their output, 'muster explain' shows why one waits or has failed, and 'muster cancel' stops it.
+To get started, run 'muster login' and then 'muster submit -- PROGRAM'. Use 'muster jobs' to list
+your jobs, 'muster logs' to print a job's output, 'muster explain' to see why a job is waiting or
+has failed, and 'muster cancel' to stop it.
 
-The processes of a job are its ranks, 0 to N-1. A host is a machine that runs some of them, and all
-hosts are the pool. The API and 'muster world' call one group of ranks a world.
+The processes of a job are called ranks, and are numbered from 0 to N-1. A host is a machine that
+runs ranks, and all hosts together form the pool. In the API and in 'muster world', a group of ranks
+is called a world.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout, 5 disk hangs.`,
 		Args: cobra.NoArgs,

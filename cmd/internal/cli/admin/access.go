@@ -23,7 +23,7 @@ import (
 )
 
 func NewAccess(c *base.Globals) *cobra.Command {
-	return base.Group("access", "Manage the identities of people, hosts and programs",
+	return base.Group("access", "Manage the identities of users, hosts and programs",
 		newAccessAdd(c), newAccessList(c), newAccessRevoke(c), newAccessCA(c))
 }
 
@@ -34,20 +34,22 @@ func newAccessAdd(c *base.Globals) *cobra.Command {
 	var lasting bool
 	cmd := &cobra.Command{
 		Use:   "add NAME --role ROLE",
-		Short: "Invite a person, hosts or a program",
-		Long: `Invite a person, hosts or a program. The invitation is valid for a day, and is the only thing on the
-standard output. If NAME exists, it gets the role at once, and keeps its token until it logs in again.
+		Short: "Invite a user, hosts or a program to the cluster",
+		Long: `Invite a user, hosts or a program to the cluster. The command prints only the invitation to stdout.
+The invitation is valid for one day. If the identity NAME already exists, its role changes
+immediately, and its token stays valid until it logs in again.
 
-  operator  creates and stops worlds, manages hosts, invites others, and may do all of the below
-  user      creates worlds, changes its own, and reads like a reader
-  reader    reads worlds and hosts; without a team also metrics
+  operator  creates and stops worlds, manages hosts, invites others, and has the rights of all roles below
+  user      creates worlds, changes its own worlds, and has the rights of a reader
+  reader    reads worlds and hosts, and can also read metrics if it is not in a team
   host      joins the pool and runs ranks
   proc      joins worlds through the SDK
 
-With --team, the role applies only to the worlds and hosts of that team. NAME may be a mail address.
+With --team, the role applies only to that team's worlds and hosts. NAME can be an email address.
 
-With --unix-user, agents of root run the programs of the identity as that user. Only an operator without
-a team may set it, or invite such an identity again. A new Unix user ends the present token of NAME.`,
+With --unix-user, root agents run the identity's programs as that Unix user. Only an administrator
+(an operator without a team) can set the Unix user, or re-invite an identity that has one. Changing
+the Unix user invalidates the identity's current token.`,
 		Example: `  muster access add ann --role reader
   muster access add bob@example.org --role user --team vision --unix-user bob
   muster access add gpu --role host --uses 100 > gpu.invitation
@@ -73,21 +75,21 @@ a team may set it, or invite such an identity again. A new Unix user ends the pr
 			})
 		},
 	}
-	flagdef.Choice(cmd, &role, "role", "", "rights of the identity: operator, user, reader, host or proc")
+	flagdef.Choice(cmd, &role, "role", "", "role of the identity: operator, user, reader, host or proc")
 	flagdef.Text(cmd, &req.Grant.UnixUser, "unix-user", "",
-		"Unix user that runs its programs (default: unchanged; for a new identity none)")
+		"Unix user that the identity's programs run as (default: unchanged, or none for a new identity)")
 	flagdef.Bool(cmd, &req.NoUnixUser, "no-unix-user", false,
-		"remove the Unix user of the identity; its present worlds keep that user")
-	flagdef.Text(cmd, &req.Grant.Team, "team", "", "team of the identity (default: yours)")
-	flagdef.Text(cmd, &req.Grant.World, "world", "", "with the role proc, the only world that it may join")
+		"remove the identity's Unix user; its existing worlds keep running as that user")
+	flagdef.Text(cmd, &req.Grant.Team, "team", "", "team that the identity belongs to (default: your team)")
+	flagdef.Text(cmd, &req.Grant.World, "world", "", "name of the only world that the identity can join, for the role proc")
 	flagdef.Duration(cmd, &ttl, "ttl", 0,
-		"lifetime of the identity, by the calendar (default: unchanged, or for a new one unlimited)")
+		"lifetime of the identity, in wall-clock time (default: unchanged, or unlimited for a new identity)")
 	flagdef.Uint32(cmd, &req.Uses, "uses", 1,
-		"number of machines that may use the invitation; each becomes NAME/MACHINE")
+		"number of machines that can use the invitation; each machine gets the identity NAME/MACHINE")
 	flagdef.Bool(cmd, &lasting, "lasting", false,
-		"print a token for MUSTER_TOKEN instead, for callers without a persistent disk")
+		"print a token for MUSTER_TOKEN instead of an invitation, for clients that have no persistent disk")
 	flagdef.Text(cmd, &req.Certificate, "certificate", "",
-		"URI name of a certificate of --client-ca that proves the identity instead")
+		"URI name in a client certificate, signed by --client-ca, that authenticates the identity instead of a token")
 	return cmd
 }
 
@@ -187,8 +189,11 @@ func newAccessRevoke(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke NAME",
 		Short: "Revoke an identity",
-		Long: `Revoke an identity, or all that have used the invitation of that name. Their sessions end on all
-nodes. Their hosts count as lost, and leave the pool. Their jobs go on; those of NAME are listed.`,
+		Long: `Revoke an identity. If NAME is an invitation for several machines, revoke all identities that were
+created from it.
+
+The sessions of a revoked identity are closed on all nodes. Its hosts are treated as lost and
+removed from the pool. Its jobs keep running, and the command lists the jobs that NAME still owns.`,
 		Example: "  muster access revoke ann",
 		Args:    base.ExactArgs("one name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -217,7 +222,7 @@ nodes. Their hosts count as lost, and leave the pool. Their jobs go on; those of
 			})
 		},
 	}
-	flagdef.Bool(cmd, &req.AllBelow, "all-below", false, "also revoke the identities that it has invited, directly or through others")
+	flagdef.Bool(cmd, &req.AllBelow, "all-below", false, "also revoke all identities that this identity invited, directly or indirectly")
 	return cmd
 }
 
@@ -246,9 +251,10 @@ func printRemainingJobs(t *render.Buffer, owner string, jobs []*musterv1.JobSumm
 
 func newAccessCA(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "ca",
-		Short:   "Print the certificate of the cluster's authority",
-		Long:    "Print the certificate of the cluster's authority. Other programs verify servers with it, under the\nserver name \"muster\".",
+		Use:   "ca",
+		Short: "Print the cluster's CA certificate",
+		Long: `Print the cluster's CA certificate. Other programs can use it to verify the servers, with "muster"
+as the TLS server name.`,
 		Example: "  muster access ca > ca.pem",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -11,9 +11,10 @@ import (
 
 func NewAlarm(c *base.Globals) *cobra.Command {
 	list := &cobra.Command{
-		Use:     "list",
-		Short:   "List active alarms",
-		Long:    "List active alarms: problems of nodes, and actions that the cluster currently suspends.",
+		Use:   "list",
+		Short: "List active alarms",
+		Long: `List active alarms. An alarm reports a problem on a node, or an action that the cluster has
+currently suspended.`,
 		Example: "  muster alarm list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -30,13 +31,15 @@ func NewAlarm(c *base.Globals) *cobra.Command {
 	}
 	release := &cobra.Command{
 		Use:   "release",
-		Short: "Resume expiries after a mass silence",
-		Long: `Resume expiries after a mass silence.
+		Short: "Resume lease expiry after many agents stopped responding",
+		Long: `Resume lease expiry after many agents stopped responding.
 
-If many agents go silent at once, the cluster suspects the network and suspends expiries for one
-lease. This command resumes them at once: agents that are still silent expire.
+If many agents stop sending heartbeats at the same time, the cluster assumes a network failure and
+suspends lease expiry for one lease period. This command ends the suspension immediately, so agents
+that are still not responding expire.
 
-An agent is a host with all its ranks, or a process that has joined by itself through the SDK.`,
+Here, an agent is either a host with all its ranks, or a process that joined on its own through the
+SDK.`,
 		Example: "  muster alarm release",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

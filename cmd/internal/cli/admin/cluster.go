@@ -22,9 +22,11 @@ func newClusterRejoin(c *base.Globals) *cobra.Command {
 		Short: "Replace a node whose data directory was lost",
 		Long: `Replace a node whose data directory was lost.
 
-Start the node with an empty data directory first. This command then removes its old server id from
-the cluster, and the node votes again once it has caught up. Its old data directory is no longer
-part of the cluster; to use it again, start the node with it and repeat this command.`,
+First start the node with an empty data directory. Then run this command, which removes the node's
+old server ID from the cluster. The node becomes a voter again once it has caught up.
+
+The old data directory is then no longer part of the cluster. To use it again, start the node with
+that directory and repeat this command.`,
 		Example: "  muster cluster rejoin n2 --timeout 1m",
 		Args:    base.ExactArgs("one node's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -47,10 +49,10 @@ func newClusterTransfer(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer-leader [NODE]",
 		Short: "Transfer leadership to another node",
-		Long: `Transfer leadership to the given node, or to the one with the longest log.
+		Long: `Transfer leadership to the specified node, or by default to the node with the longest log.
 
-Requests in flight complete first, and clients find the new leader by themselves. If no node takes
-over, the old leader continues.`,
+Requests in flight complete first, and clients find the new leader automatically. If no node takes
+over, the current leader stays the leader.`,
 		Example: `  muster cluster transfer-leader
   muster cluster transfer-leader n3`,
 		Args: cobra.MaximumNArgs(1),

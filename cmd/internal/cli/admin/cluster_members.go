@@ -20,9 +20,9 @@ import (
 func newClusterMembers(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "members",
-		Short: "List the servers of the cluster",
-		Long: `List the servers of the cluster. LAG counts the log entries that a server has not applied yet. HEALTHY
-is the time for which the present leader has seen it keep up.
+		Short: "List the cluster's servers",
+		Long: `List the cluster's servers. LAG is the number of log entries that a server has not applied yet.
+HEALTHY shows how long the server has been keeping up with the current leader.
 
 To add a server, start it with 'muster server --join ADDRESS'.`,
 		Example: "  muster cluster members",
@@ -37,8 +37,9 @@ func newClusterRemove(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove NODE",
 		Short: "Remove a server from the cluster",
-		Long: `Remove a server from the cluster, whether it runs or not. A leader first transfers its leadership. The
-command is refused if the remaining voters would have no healthy majority.`,
+		Long: `Remove a server from the cluster, whether or not it is running. If the server is the leader, it
+transfers leadership first. The command fails if the remaining voters would not have a healthy
+majority.`,
 		Example: "  muster cluster remove n3",
 		Args:    base.ExactArgs("one node's name"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return removeNode(c, cmd, args[0], "") },
@@ -49,11 +50,13 @@ func newClusterReplace(c *base.Globals) *cobra.Command {
 	var successor string
 	cmd := &cobra.Command{
 		Use:   "replace NODE --with NEW",
-		Short: "Replace a server by a new one",
-		Long: `Replace a server by a new one, which you have started with 'muster server --join ADDRESS'. The command
-waits until the new server has kept up for 10 s, gives it a vote, and then removes the old one.
+		Short: "Replace a server with a new one",
+		Long: `Replace a server with a new one. First start the new server with 'muster server --join ADDRESS'.
+This command waits until the new server has kept up with the leader for 10 seconds, makes it a
+voter, and then removes the old server.
 
-It waits for at most 5 minutes, unless you give --timeout. If it is interrupted, run it again.`,
+The command waits for up to 5 minutes, unless you specify --timeout. If it is interrupted, run it
+again.`,
 		Example: "  muster cluster replace n2 --with n4",
 		Args:    base.ExactArgs("one node's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {

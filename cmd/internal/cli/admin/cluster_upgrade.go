@@ -26,12 +26,14 @@ const (
 func newClusterUpgradeCheck(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "upgrade-check",
-		Short: "Check whether the next server may stop for an upgrade",
-		Long: `Check whether the next server may stop for an upgrade. It may when all servers answer, have no problem
-and have caught up, and the others are a majority. The command waits up to --timeout for that; then it
-lists the obstacles and exits with code 1.
+		Short: "Check whether it is safe to stop the next server for an upgrade",
+		Long: `Check whether it is safe to stop the next server for an upgrade. It is safe when all servers
+respond, are healthy and have caught up, and the remaining servers form a majority. The command
+waits up to --timeout for these conditions. If they are still not met, it lists the problems and
+exits with code 1.
 
-Run it with the new binary: it names the next server that has another version, the leader last.`,
+Run this command with the new binary. It names the next server that still runs a different version,
+and leaves the leader for last.`,
 		Example: "  muster cluster upgrade-check --timeout 1m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -49,33 +49,37 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	switch verb {
 	case "cordon":
 		req.State = musterv1.Scheduling_STATE_CORDONED
-		cmd.Short = "Give a host no new work"
-		cmd.Long = "Give a host no new work. Its ranks go on."
+		cmd.Short = "Stop scheduling new jobs on a host"
+		cmd.Long = "Stop scheduling new jobs on a host. Ranks that are already on the host keep running."
 		cmd.Example += ` --reason "new disk"`
 	case "uncordon": // The zero req.State lets the host get work.
-		cmd.Short = "Give a host work again, after cordon, drain or a failed check"
-		cmd.Long = "Give a host work again, after cordon, drain or a failed check. Its failures are forgotten.\n" +
-			"A GPU that is out returns only with --gpu."
+		cmd.Short = "Resume scheduling on a host after a cordon, a drain or a failed check"
+		cmd.Long = `Resume scheduling on a host after a cordon, a drain or a failed check. This also resets the host's
+failure count. To return a GPU that is out of service, specify it with --gpu.`
 	case "drain":
 		req.State = musterv1.Scheduling_STATE_DRAINING
-		cmd.Short = "Move or stop the jobs on a host, and give it no new work"
-		cmd.Long = `Give a host no new work, and ask its ranks to end. A job with --restart or --requeue starts again
-on other hosts as soon as they have room, and that does not count against --max-restarts. Any other
-job is stopped as a whole, also on its other hosts.
+		cmd.Short = "Move or stop the jobs on a host, and stop scheduling new jobs on it"
+		cmd.Long = `Stop scheduling new jobs on a host, and ask its ranks to exit. A job with --restart or --requeue
+restarts on other hosts as soon as they have capacity. This restart does not count against
+--max-restarts. Any other job is stopped entirely, including its ranks on other hosts.
 
-The command waits until nothing runs on the host, without a time limit unless --timeout is given.`
+The command waits until nothing is running on the host. It waits indefinitely unless you specify
+--timeout.`
 		cmd.Example += ` --grace 5m --reason "new disk"`
 		flagdef.Duration(cmd, &f.grace, "grace", 0,
-			"time for each rank to exit before it is killed (default: the job's)")
-		flagdef.Bool(cmd, &f.noWait, "no-wait", false, "return without waiting for the ranks to end")
+			"time that each rank has to exit before it is killed (default: the job's grace period)")
+		flagdef.Bool(cmd, &f.noWait, "no-wait", false, "return without waiting for the ranks to exit")
 	}
-	cmd.Long += "\n\nHOST may be a list, such as 'gpu[1-6]' or gpu1,gpu4. If one of its hosts is unknown, nothing changes."
+	cmd.Long += `
+
+HOST can be a list, such as 'gpu[1-6]' or gpu1,gpu4. If any host in the list is unknown, the command
+changes nothing.`
 	if verb != "drain" {
 		cmd.Example += "\n  muster " + verb + " node-c --gpu 3"
-		flagdef.Names(cmd, &req.Gpus, "gpu", nil, "single GPUs instead of the whole host, by their numbers or names")
+		flagdef.Names(cmd, &req.Gpus, "gpu", nil, "numbers or names of individual GPUs to act on, instead of the whole host")
 	}
 	if verb != "uncordon" {
-		flagdef.Text(cmd, &req.Reason, "reason", "", "reason to show to people")
+		flagdef.Text(cmd, &req.Reason, "reason", "", "reason to show to users")
 	}
 	if verb == "drain" {
 		addByAndStateDir(c, cmd, req)

@@ -21,17 +21,19 @@ func addByAndStateDir(c *base.Globals, cmd *cobra.Command, req *musterv1.Schedul
 	var stateDir string
 	cmd.Long += `
 
-With --by, the command cordons the host and returns at once. The drain begins after that time, unless
-uncordon or cordon withdraws it. Until then all jobs go on. One that restarts and reports saves moves
-at the end of a save: the next one if other hosts have room, and else its last before the drain. It
-stays if its time limit ends before the drain.
+With --by, the command cordons the host and returns immediately. The drain starts after the
+specified time, unless you cancel it with uncordon or cordon. Until then, all jobs keep running.
 
-With --backfill, the host still starts jobs whose time limit and grace end before the drain.`
+A job that has a restart policy and reports its checkpoints is moved right after a checkpoint. It
+moves after its next checkpoint if other hosts have capacity, and otherwise after its last
+checkpoint before the drain. It is not moved if it reaches its time limit before the drain.
+
+With --backfill, the host still starts jobs whose time limit and grace period end before the drain.`
 	cmd.Example += "\n  muster drain node-c --by 4h\n  muster drain node-c --by 48h --backfill"
-	flagdef.Bool(cmd, &req.Backfill, "backfill", false, "with --by, still start the jobs that end before the drain")
-	flagdef.Duration(cmd, &by, "by", 0, "time for jobs to finish or to save before the drain begins")
-	flagdef.Directory(cmd, &stateDir, "state-dir", "", "state directory of an agent on this machine, "+
-		"to drain its host with its credential; HOST is then optional")
+	flagdef.Bool(cmd, &req.Backfill, "backfill", false, "with --by, keep starting jobs that will finish before the drain")
+	flagdef.Duration(cmd, &by, "by", 0, "time that jobs have to finish or write a checkpoint before the drain starts")
+	flagdef.Directory(cmd, &stateDir, "state-dir", "",
+		"state directory of an agent on this machine; the command drains that agent's host with the agent's credential, so HOST is optional")
 	checkArgs, runDrain := cmd.Args, cmd.RunE
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if stateDir != "" && len(args) == 0 {

@@ -22,9 +22,11 @@ func NewHealth(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health [HOST:PORT]",
 		Short: "Check that a server responds",
-		Long: `Check that a server responds, by default the one at ` + base.DefaultServer + `, and exit with 0 or 1. This needs
-no credential. A supervisor may restart a server that fails the check, but not one that only fails
---ready: that also happens when the other servers are down.`,
+		Long: "Check that a server responds. The default server is " + base.DefaultServer + `. The exit code is 0
+if the check passes, and 1 if it fails. No credential is required.
+
+A supervisor can restart a server that fails this check. It should not restart a server that fails
+only with --ready, because that also happens when the other servers are down.`,
 		Example: "  muster health\n  muster health --ready 127.0.0.1:7381",
 		Args:    flagdef.Arguments(parse.ReadServer, cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,7 +44,7 @@ no credential. A supervisor may restart a server that fails the check, but not o
 			return c.Printer(cmd).Value(map[string]bool{"ok": true}, func(t *render.Buffer) { t.Line("ok") })
 		},
 	}
-	flagdef.Bool(cmd, &ready, "ready", false, "also require that the server is in its cluster and knows a leader")
+	flagdef.Bool(cmd, &ready, "ready", false, "also require that the server is a cluster member and knows the leader")
 	return cmd
 }
 

@@ -20,7 +20,7 @@ func NewHosts(c *base.Globals) *cobra.Command {
 	var contains string
 	cmd := &cobra.Command{
 		Use:   "hosts [HOST…]",
-		Short: "List the hosts and what they run",
+		Short: "List the hosts and the jobs running on them",
 		Example: `  muster hosts
   muster hosts node-a -o json`,
 		Args: cobra.ArbitraryArgs,
@@ -40,7 +40,7 @@ func NewHosts(c *base.Globals) *cobra.Command {
 			})
 		},
 	}
-	flagdef.Text(cmd, &contains, "contains", "", "text that the names of the hosts must contain")
+	flagdef.Text(cmd, &contains, "contains", "", "text that host names must contain")
 	flagdef.Bool(cmd, &stale, "stale", false, base.StaleUsage)
 	return cmd
 }

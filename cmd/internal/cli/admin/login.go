@@ -28,8 +28,9 @@ func NewLogin(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "login INVITATION|FILE|-",
 		Short: "Log in with an invitation",
-		Long: `Log in with an invitation of 'muster access add'. This draws a token, and keeps it with the addresses
-of the servers in ~/.config/muster/logins. The last login is the default of later commands.`,
+		Long: `Log in with an invitation from 'muster access add'. The command generates a token and stores it,
+together with the server addresses, in ~/.config/muster/logins. Later commands use the most recent
+login by default.`,
 		Example: "  muster login ann.invitation",
 		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one invitation, its file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -108,9 +109,10 @@ func redeem(ctx context.Context, c *base.Globals, invitation client.Login, machi
 
 func NewLogout(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "logout",
-		Short:   "Delete the token of a login",
-		Long:    "Delete the token of the last login, or of that for --servers. Copies of it stay valid until an\noperator revokes the identity.",
+		Use:   "logout",
+		Short: "Log out by deleting the stored token",
+		Long: `Delete the token of the most recent login, or of the login for --servers. Copies of the token stay
+valid until an operator revokes the identity.`,
 		Example: "  muster logout",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -20,12 +20,15 @@ func NewQueue(c *base.Globals) *cobra.Command {
 	var owners base.OwnerFlags
 	cmd := &cobra.Command{
 		Use:   "queue [JOB…]",
-		Short: "List the jobs that wait for hosts, and why",
-		Long: `List the jobs that wait for hosts, in the order in which they get them. The order is priority, then
-age. Once a team has limits, the recent usage of teams and their users comes before age.
+		Short: "List the jobs that are waiting for hosts, and why they are waiting",
+		Long: `List the jobs that are waiting for hosts, in scheduling order. Jobs are ordered by priority, and
+then by age. If any team has limits, the recent usage of teams and their users takes precedence over
+age.
 
-STARTS is the latest start in UTC that the time limits of running jobs allow. A later job may
-start first if it does not delay that. Name an array or a job of roles to list its parts.`,
+STARTS is the latest time (UTC) at which the job will start, based on the time limits of running
+jobs. A job further back in the queue can start first, as long as it does not delay that start.
+
+To list the tasks of an array or the replicas of a job with roles, specify the job's name.`,
 		Example: `  muster queue
   muster queue train -o json`,
 		Args: lookup.NamesOrNumbers,

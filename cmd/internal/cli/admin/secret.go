@@ -16,10 +16,10 @@ import (
 	"muster/transport/tlsconf"
 )
 
-const anywayUsage = "proceed although callers are cut off"
+const anywayUsage = "proceed even if some clients would lose access"
 
 func NewSecret(c *base.Globals) *cobra.Command {
-	return base.Group("secret", "Create and replace the cluster's secret", newSecretNew(c), newSecretRotate(c), newSecretRetire(c),
+	return base.Group("secret", "Create and rotate the cluster's secret", newSecretNew(c), newSecretRotate(c), newSecretRetire(c),
 		newSecretWebhook(c))
 }
 
@@ -28,8 +28,10 @@ func newSecretNew(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "new",
 		Short: "Print a new secret, or add one to a file",
-		Long: `Print a new secret, or add one to a file. To replace the secret of a cluster, add one to the file of
-a node and copy the file to the others. Then run 'muster secret rotate' and 'muster secret retire'.`,
+		Long: `Print a new secret, or add one to a file.
+
+To rotate a cluster's secret, add a new secret to the secret file on one node, and copy that file to
+the other nodes. Then run 'muster secret rotate', followed by 'muster secret retire'.`,
 		Example: "  muster secret new > secret\n  muster secret new --add secret",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -44,7 +46,7 @@ a node and copy the file to the others. Then run 'muster secret rotate' and 'mus
 			return c.Printer(cmd).Line("Added the secret %v. Copy %s to the other nodes, then run 'muster secret rotate'.", secret, path)
 		},
 	}
-	flagdef.Path(cmd, &path, "add", "", "file of a node's secret, to which the new one is appended")
+	flagdef.Path(cmd, &path, "add", "", "secret file to append the new secret to")
 	return cmd
 }
 
@@ -72,9 +74,10 @@ func addSecret(path string, secret *tlsconf.Secret) error {
 func newSecretRotate(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate",
-		Short: "Begin to use the secret that was added last",
-		Long: "Begin to use the secret that was added last. All nodes must have it. Hosts and logins learn it when\n" +
-			"they next connect; 'muster status' lists those that have not.",
+		Short: "Switch to the most recently added secret",
+		Long: `Switch to the most recently added secret. All nodes must already have it. Hosts and logged-in
+clients learn about the new secret the next time they connect. 'muster status' lists the ones that
+have not connected yet.`,
 		Example: "  muster secret rotate",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -89,7 +92,7 @@ func newSecretRotate(c *base.Globals) *cobra.Command {
 func newSecretRetire(c *base.Globals) *cobra.Command {
 	req := &musterv1.RetireRequest{}
 	cmd := &cobra.Command{
-		Use: "retire", Short: "End the secret from before a rotation", Example: "  muster secret retire", Args: cobra.NoArgs,
+		Use: "retire", Short: "Invalidate the old secret after a rotation", Example: "  muster secret retire", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return base.Request(c, cmd, (*client.Cluster).Retire, req, func(t *render.Buffer, a *musterv1.RetireResponse) {
 				t.Line("Only the secret %s is valid. Delete the lines above it from the file on each node, and save the state again.",
@@ -106,13 +109,14 @@ func newClusterSecure(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "secure",
 		Short: "Secure a cluster that was started with --insecure",
-		Long: `Secure a cluster that was started with --insecure, while its jobs run:
+		Long: `Secure a cluster that was started with --insecure, without stopping its jobs:
 
-  1. Run 'muster secret new > secret', and copy the file into the data directory of each node.
-     Restart the nodes one by one without --insecure.
-  2. Run 'muster access add' for hosts and people, with --secret-file. Kill each agent, and start it
-     with --login; its programs keep running. 'muster status' lists callers without an identity.
-  3. Run this command. From then on, nodes refuse plain connections and ignore --insecure.`,
+  1. Run 'muster secret new > secret', and copy the file into each node's data directory.
+     Restart the nodes one at a time without --insecure.
+  2. Run 'muster access add' with --secret-file to invite hosts and users. Kill each agent, and
+     start it again with --login. Its programs keep running. 'muster status' lists the clients
+     that do not have an identity yet.
+  3. Run this command. From then on, nodes reject unencrypted connections and ignore --insecure.`,
 		Example: "  muster cluster secure",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -122,6 +126,6 @@ func newClusterSecure(c *base.Globals) *cobra.Command {
 		},
 	}
 	flagdef.Bool(cmd, &req.Anyway, "anyway", false, anywayUsage)
-	flagdef.Bool(cmd, &req.Off, "off", false, "open the cluster again; needs the secret")
+	flagdef.Bool(cmd, &req.Off, "off", false, "make the cluster insecure again; requires the secret")
 	return cmd
 }

@@ -19,12 +19,13 @@ func newSecretWebhook(c *base.Globals) *cobra.Command {
 	var team string
 	cmd := &cobra.Command{
 		Use:   "webhook URL",
-		Short: "Print the key that verifies the posts to a URL",
-		Long: `Print the key with which the receiver at a URL verifies the signatures of its posts, in the form of
-Standard Webhooks. Give the URL exactly as in --notify.
+		Short: "Print the key for verifying webhook signatures",
+		Long: `Print the key that the webhook receiver at URL uses to verify signatures. The key is in Standard
+Webhooks format. Specify the URL exactly as you did in --notify.
 
-The key is derived from the last secret in --secret-file, MUSTER_SECRET or your own file. So run this
-where you can read the cluster's secret, or for 'muster run' as the user of the job. No server is called.`,
+The key is derived from the last secret in --secret-file, MUSTER_SECRET or your own secret file, so
+run this command where you can read the cluster's secret. For 'muster run', run it as the user who
+runs the job. The command does not contact any server.`,
 		Example: "  muster secret webhook https://ci.example.org/muster > key\n  muster secret webhook --team vision https://vision.example.org/jobs",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,7 +43,7 @@ where you can read the cluster's secret, or for 'muster run' as the user of the 
 			return c.Printer(cmd).Value(map[string]string{"key": key}, func(t *render.Buffer) { t.Line("%s", key) })
 		},
 	}
-	flagdef.Text(cmd, &team, "team", "", "team that owns the worlds which post to the URL (default: worlds without a team, and the cluster)")
+	flagdef.Text(cmd, &team, "team", "", "team whose worlds post to the URL (default: worlds without a team, and the cluster itself)")
 	return cmd
 }
 

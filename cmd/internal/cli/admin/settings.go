@@ -43,10 +43,11 @@ func newClusterSet(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "set NAME=VALUE …",
 		Short: "Change cluster settings",
-		Long: `Change cluster settings; 'muster cluster settings' lists them. If one value is invalid, nothing
-changes.
+		Long: `Change cluster settings. To list them, run 'muster cluster settings'. If any value is invalid, the
+command changes nothing.
 
-New timeouts apply to new worlds and members. Existing ones keep theirs.`,
+New timeouts apply only to new worlds and members. Existing worlds and members keep their current
+timeouts.`,
 		Example: `  muster cluster set lease=20s delivery-timeout=20s
   muster cluster set eviction-timeout=never brake-percent=30
   muster cluster set topology=zone,rack unrequested-devices=slot

@@ -17,7 +17,7 @@ import (
 )
 
 func NewState(c *base.Globals) *cobra.Command {
-	return base.Group("state", "Save, examine and restore the cluster state",
+	return base.Group("state", "Back up, inspect and restore the cluster state",
 		newStateSave(c), newStateInspect(c), newStateVerify(c), newStateDiff(c), newStateRestore(c))
 }
 
@@ -25,12 +25,13 @@ func newStateSave(c *base.Globals) *cobra.Command {
 	stale := false
 	cmd := &cobra.Command{
 		Use:   "save FILE",
-		Short: "Save the cluster state to a file; - is standard output",
-		Long: `Save the cluster state to a file; - is standard output. An existing file is replaced once the new one
-is complete.
+		Short: "Save the cluster state to a file, or to stdout if FILE is -",
+		Long: `Save the cluster state to a file, or to stdout if FILE is -. An existing file is replaced only after
+the new file is complete.
 
-If most servers are lost, --stale saves the state of a single running server; select it with
---servers. For a server that has stopped or restarted since, use 'muster server recover'.`,
+If a majority of the servers is lost, use --stale to save the state of a single running server, and
+select that server with --servers. If the server has stopped or restarted since the majority was
+lost, use 'muster server recover' instead.`,
 		Example: "  muster state save muster.state",
 		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -55,7 +56,7 @@ If most servers are lost, --stale saves the state of a single running server; se
 			})
 		},
 	}
-	flagdef.Bool(cmd, &stale, "stale", false, "save the state of one server without asking the leader; it may be outdated")
+	flagdef.Bool(cmd, &stale, "stale", false, "save one server's state without contacting the leader; that state may be out of date")
 	return cmd
 }
 
@@ -63,16 +64,19 @@ func newStateRestore(c *base.Globals) *cobra.Command {
 	var adopt, plan, yes bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Replace the cluster state with a saved one; - is standard input",
-		Long: `Replace the cluster state with a saved one; - is standard input.
+		Short: "Restore the cluster state from a file, or from stdin if FILE is -",
+		Long: `Replace the cluster state with the contents of a state file. If FILE is -, read from stdin.
 
-Processes that are in the file and still running continue. Worlds that are not in the file are gone.
-Their programs get the stop signal, and are killed after the --grace of their world.
+Processes that are recorded in the file and are still running keep running. Worlds that are not in
+the file are removed. Their programs receive the stop signal, and are killed when the world's
+--grace period is over.
 
-The command shows what would change and asks for confirmation. Scripts and pipes need --yes.
-It warns if the file was saved with another secret, or has a manager whose absence stops the system.
+The command shows what would change and asks for confirmation. In scripts and pipes, pass --yes. It
+warns you if the file was saved with a different secret. It also warns you if the file records a
+manager process, because the cluster stops all jobs if that process is gone.
 
-A file of the earlier release v0.1.0 is converted. Its worlds with running programs end.`,
+A file from release v0.1.0 is converted automatically. Worlds in such a file that have running
+programs are ended.`,
 		Example: `  muster state restore muster.state
   muster state restore muster.state --plan
   muster state restore muster.state --yes`,
@@ -91,9 +95,10 @@ A file of the earlier release v0.1.0 is converted. Its worlds with running progr
 			})
 		},
 	}
-	flagdef.Bool(cmd, &plan, "plan", false, "show what would change, and change nothing")
-	flagdef.Bool(cmd, &yes, "yes", false, "restore without showing the plan or asking")
-	flagdef.Bool(cmd, &adopt, "adopt", false, "accept the file of another cluster, even if this one has had worlds of its own")
+	flagdef.Bool(cmd, &plan, "plan", false, "show what would change, without restoring")
+	flagdef.Bool(cmd, &yes, "yes", false, "restore without showing the plan or asking for confirmation")
+	flagdef.Bool(cmd, &adopt, "adopt", false,
+		"accept a state file from another cluster, even if worlds have already been created in this cluster")
 	return cmd
 }
 

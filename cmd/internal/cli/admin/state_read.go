@@ -26,9 +26,10 @@ import (
 
 func newStateInspect(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "inspect FILE",
-		Short:   "Show what a state file contains; - is standard input",
-		Long:    "Show the header, counts and worlds of a state file. With -o json, show all its records. No cluster is needed.",
+		Use:   "inspect FILE",
+		Short: "Show the contents of a state file, or of stdin if FILE is -",
+		Long: `Show the header, record counts and worlds of a state file. With -o json, show all its records. This
+command does not require a running cluster.`,
 		Example: "  muster state inspect muster.state",
 		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -73,9 +74,10 @@ func printRecords(c *base.Globals, cmd *cobra.Command, name string) error {
 func newStateVerify(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify FILE",
-		Short: "Check that a state file is intact; - is standard input",
-		Long: `Check the checksums of a state file, and load it as a server would. No cluster is needed. If the file
-is damaged, or if every cluster would refuse to restore it, the command says why and exits with code 1.`,
+		Short: "Check that a state file is intact; read stdin if FILE is -",
+		Long: `Verify the checksums of a state file, and load it the way a server would. This command does not
+require a running cluster. If the file is damaged, or if no cluster could restore it, the command
+prints the reason and exits with code 1.`,
 		Example: "  muster state verify muster.state",
 		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -98,12 +100,12 @@ is damaged, or if every cluster would refuse to restore it, the command says why
 func newStateDiff(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "diff A [B]",
-		Short: "Compare two state files, or one with the cluster",
-		Long: `Show the changes from state file A to state file B, or to the state of the cluster if B is omitted. The
-exit code is 1 if they differ.
+		Short: "Compare two state files, or a state file with the cluster",
+		Long: `Show the differences between state file A and state file B. If you omit B, compare A with the
+cluster's current state. The exit code is 1 if there are differences.
 
-The command compares settings, worlds, procs, hosts, teams and identities. It ignores clocks, reports,
-progress, usage, events and the servers.`,
+The command compares settings, worlds, procs, hosts, teams and identities. It ignores clocks,
+heartbeats, progress, usage, events and the list of servers.`,
 		Example: `  muster state diff muster.state
   muster state diff monday.state tuesday.state`,
 		Args: flagdef.Arguments(parse.ReadPath, cobra.RangeArgs(1, 2)),

@@ -18,7 +18,8 @@ func NewStatus(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the cluster's nodes, leader and alarms",
-		Long:  "Show the cluster's nodes, leader and alarms. One reachable server is enough, and no leader is needed.",
+		Long: `Show the cluster's nodes, leader and alarms. The command works as long as one server is reachable,
+even if there is no leader.`,
 		Example: `  muster status
   muster status --servers 127.0.0.1:7381,127.0.0.1:7382`,
 		Args: cobra.NoArgs,
@@ -34,7 +35,7 @@ func NewStatus(c *base.Globals) *cobra.Command {
 			})
 		},
 	}
-	flagdef.Bool(cmd, &req.Local, "local", false, "query one server only, without its peers")
+	flagdef.Bool(cmd, &req.Local, "local", false, "query only one server, without contacting its peers")
 	return cmd
 }
 

@@ -20,7 +20,7 @@ import (
 )
 
 func NewTeam(c *base.Globals) *cobra.Command {
-	return base.Group("team", "Manage the limits of teams", newTeamSet(c), newTeamList(c), newTeamDelete(c))
+	return base.Group("team", "Manage team limits", newTeamSet(c), newTeamList(c), newTeamDelete(c))
 }
 
 // oneTeam accepts a single name of a team. The cluster checks its form.
@@ -45,22 +45,24 @@ func newTeamSet(c *base.Globals) *cobra.Command {
 	f.userGPUs, f.userSlots = count, count
 	cmd := &cobra.Command{
 		Use:   "set TEAM",
-		Short: "Change the limits of a team",
-		Long: `Change the limits of a team. The team keeps those that you do not name, and the value none removes one.
-A job belongs to the team of the identity that has created it; see 'muster access add'.
+		Short: "Change a team's limits",
+		Long: `Change a team's limits. Limits that you do not specify stay unchanged. To remove a limit, set it to
+none. A job belongs to the team of the identity that created it; see 'muster access add'.
 
-The jobs of a team may hold --gpus together. Preemptible jobs may borrow idle GPUs up to
---max-gpus, and give them back when another team needs its own quota. Slots work in the same way.
-The jobs of one user may hold --max-gpus-per-user together, preemptible or not.
-Running jobs go on if you lower a limit.
+--gpus is the team's quota, which is the number of GPUs that all its jobs can use together.
+Preemptible jobs can borrow idle GPUs beyond the quota, up to --max-gpus. They are preempted when
+another team needs those GPUs for its own quota. --max-gpus-per-user limits the total for each
+user's jobs, whether or not they are preemptible. The limits for slots work the same way. Lowering a
+limit does not stop running jobs.
 
-The defaults for CPUs and memory apply to new jobs that name none, and are enforced like their own
-requests. A rank without CPUs counts as one CPU.
+The CPU and memory defaults apply to new jobs that do not request these resources. They are enforced
+as if the job had requested them. A rank that does not request CPUs counts as one CPU.
 
---stop-idle-after stops a job once all its GPUs have been at 0 % for that long, also one that runs
-already. Each task of an array counts alone. A GPU whose use is unknown is never idle.
+--stop-idle-after stops a job when all its GPUs have been at 0% utilization for the specified time.
+It also applies to jobs that are already running. Each task of an array is checked separately. A GPU
+whose utilization is unknown never counts as idle.
 
-Once a team has limits, the queue prefers the teams and users with the least recent usage.`,
+If any team has limits, the queue favors the teams and users with the lowest recent usage.`,
 		Example: `  muster team set vision --gpus 64 --max-gpus 128 --weight 2 --default-time 12h --max-time 7d
   muster team set vision --default-cpus-per-gpu 8 --default-memory-per-gpu 60G --default-memory-per-cpu 4G
   muster team set vision --max-gpus none`,
@@ -92,20 +94,25 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 		},
 	}
 	flags := cmd.Flags()
-	flags.Var(&f.gpus, "gpus", "GPUs that the jobs of the team may hold together without borrowing (default: unchanged)")
-	flags.Var(&f.maxGPUs, "max-gpus", "GPUs that they may hold together, the borrowed ones included (default: unchanged)")
-	flags.Var(&f.slots, "slots", "as --gpus, for slots (default: unchanged)")
-	flags.Var(&f.maxSlots, "max-slots", "as --max-gpus, for slots (default: unchanged)")
-	flags.Var(&f.userGPUs, "max-gpus-per-user", "GPUs that the jobs of one user may hold together (default: unchanged)")
-	flags.Var(&f.userSlots, "max-slots-per-user", "as --max-gpus-per-user, for slots (default: unchanged)")
-	flags.Var(&f.weight, "weight", "share of the team in the fair order of the queue (default: unchanged, at first 1)")
-	flags.Var(&f.defaultTime, "default-time", "time limit of new jobs without --time (default: unchanged, at first --max-time)")
-	flags.Var(&f.maxTime, "max-time", "greatest time limit of a job (default: unchanged)")
-	flags.Var(&f.stopIdleAfter, "stop-idle-after", "time after which a job with only idle GPUs is stopped (default: unchanged, at first none)")
-	flags.Var(parse.OrNone{Value: &f.cpusPerGPU}, "default-cpus-per-gpu", "CPUs for each GPU of new jobs that name no CPUs (default: unchanged, at first none)")
-	flags.Var(parse.OrNone{Value: &f.memoryPerGPU}, "default-memory-per-gpu", "memory for each GPU of new jobs that name no memory (default: unchanged, at first none)")
+	flags.Var(&f.gpus, "gpus", "number of GPUs that the team's jobs can use in total without borrowing (default: unchanged)")
+	flags.Var(&f.maxGPUs, "max-gpus",
+		"maximum number of GPUs that the team's jobs can use in total, including borrowed GPUs (default: unchanged)")
+	flags.Var(&f.slots, "slots", "number of slots that the team's jobs can use in total without borrowing (default: unchanged)")
+	flags.Var(&f.maxSlots, "max-slots",
+		"maximum number of slots that the team's jobs can use in total, including borrowed slots (default: unchanged)")
+	flags.Var(&f.userGPUs, "max-gpus-per-user", "maximum number of GPUs that one user's jobs can use in total (default: unchanged)")
+	flags.Var(&f.userSlots, "max-slots-per-user", "maximum number of slots that one user's jobs can use in total (default: unchanged)")
+	flags.Var(&f.weight, "weight", "weight of the team in fair-share scheduling (default: unchanged, initially 1)")
+	flags.Var(&f.defaultTime, "default-time", "time limit for new jobs that do not specify --time (default: unchanged, initially --max-time)")
+	flags.Var(&f.maxTime, "max-time", "maximum time limit that a job can request (default: unchanged)")
+	flags.Var(&f.stopIdleAfter, "stop-idle-after",
+		"time after which a job is stopped if all its GPUs are idle (default: unchanged, initially none)")
+	flags.Var(parse.OrNone{Value: &f.cpusPerGPU}, "default-cpus-per-gpu",
+		"CPUs per GPU for new jobs that do not request CPUs (default: unchanged, initially none)")
+	flags.Var(parse.OrNone{Value: &f.memoryPerGPU}, "default-memory-per-gpu",
+		"memory per GPU for new jobs that do not request memory (default: unchanged, initially none)")
 	flags.Var(parse.OrNone{Value: &f.memoryPerCPU}, "default-memory-per-cpu",
-		"memory for each CPU of such jobs, unless --default-memory-per-gpu applies (default: unchanged, at first none)")
+		"memory per CPU for new jobs that do not request memory, unless --default-memory-per-gpu applies (default: unchanged, initially none)")
 	return cmd
 }
 
@@ -162,9 +169,10 @@ func excessWarning(team *musterv1.TeamView, held uint32, noun string, limits ...
 func newTeamList(c *base.Globals) *cobra.Command {
 	req := &musterv1.TeamsRequest{}
 	cmd := &cobra.Command{
-		Use:     "list",
-		Short:   "List the limits of teams, and what they hold",
-		Long:    "List the limits of teams, and what they hold. The row without a team counts the jobs that have none.",
+		Use:   "list",
+		Short: "List each team's limits and the resources it is using",
+		Long: `List each team's limits and the resources it is using. The row without a team name covers the jobs
+that do not belong to a team.`,
 		Example: "  muster team list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -177,9 +185,10 @@ func newTeamList(c *base.Globals) *cobra.Command {
 
 func newTeamDelete(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "delete TEAM",
-		Short:   "Delete all limits of a team",
-		Long:    "Delete all limits of a team, and its weight. Its identities, jobs and usage stay.",
+		Use:   "delete TEAM",
+		Short: "Delete all of a team's limits",
+		Long: `Delete all of a team's limits, and its weight. The team's identities, jobs and usage records are
+kept.`,
 		Example: "  muster team delete vision",
 		Args:    oneTeam,
 		RunE: func(cmd *cobra.Command, args []string) error {

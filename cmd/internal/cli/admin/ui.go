@@ -26,9 +26,11 @@ func NewUI(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ui",
 		Short: "Open the console in a browser",
-		Long: fmt.Sprintf(`Open the console in a browser, and print its link. The link logs one browser in as you, within %.0f minutes.
+		Long: fmt.Sprintf(`Open the web console in a browser, and print the link to it. The link logs one browser in with your
+identity, and is valid for %.0f minutes.
 
-The browser warns of the cluster's own certificate, unless the servers have a --tls-cert.`, fsm.TicketTime.Minutes()),
+The browser shows a certificate warning, unless the servers were started with a --tls-cert that it
+trusts.`, fsm.TicketTime.Minutes()),
 		Example: "  muster ui\n  muster ui --print",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -48,7 +50,7 @@ The browser warns of the cluster's own certificate, unless the servers have a --
 			return c.Printer(cmd).Value(map[string]string{"url": link}, func(t *render.Buffer) { t.Line("%s", link) })
 		},
 	}
-	flagdef.Bool(cmd, &printOnly, "print", false, "only print the link")
+	flagdef.Bool(cmd, &printOnly, "print", false, "print the link without opening a browser")
 	return cmd
 }
 

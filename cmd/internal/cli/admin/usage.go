@@ -21,13 +21,15 @@ func NewUsage(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "usage",
 		Short: "Show GPU hours and slot hours by team and user",
-		Long: `Show the GPU hours and slot hours that jobs have held, by team and user. The lost hours are the part
-between a failure and the next time that the job was live. GPU-BUSY is the share of the sampled time
-in which the GPUs computed. The table has it once a host has reported samples.
+		Long: `Show the GPU hours and slot hours that were allocated to jobs, by team and user. Lost hours are the
+time from a failure until the job was live again. GPU-BUSY is the share of the sampled time during
+which the GPUs were computing. This column appears once a host has reported samples.
 
-The cluster keeps usage for 400 days, also of deleted jobs. It counts by days in UTC, so the first
-day counts whole. The day of --until is not included.
-With -o csv, the table is for spreadsheets; -o json also has each day.`,
+The cluster keeps usage records for 400 days, including those of deleted jobs. Usage is recorded per
+day (UTC), so the first day of the period is counted in full. The day specified by --until is not
+included.
+
+Use -o csv to import the table into a spreadsheet. -o json also includes the usage for each day.`,
 		Example: `  muster usage --since 30d
   muster usage --since 2026-03-01 --until 2026-04-01
   muster usage --since 2026-03-01 --team vision -o csv > usage.csv`,
@@ -53,9 +55,9 @@ With -o csv, the table is for spreadsheets; -o json also has each day.`,
 			})
 		},
 	}
-	flagdef.Text(cmd, &since, "since", "30d", "length of the period, or its first day, such as 2026-03-01, or all")
+	flagdef.Text(cmd, &since, "since", "30d", "period to report, as a duration, a start date such as 2026-03-01, or all")
 	flagdef.Text(cmd, &until, "until", "", "first day after the period, such as 2026-04-01 (default: now)")
-	flagdef.Text(cmd, &req.Team, "team", "", "team whose usage is shown (default: all that you may see)")
+	flagdef.Text(cmd, &req.Team, "team", "", "team to show the usage of (default: all teams that you can see)")
 	flagdef.Bool(cmd, &req.Stale, "stale", false, base.StaleUsage)
 	return cmd
 }

@@ -57,7 +57,7 @@ func startCompanion(c *base.Globals, id []byte) (dismiss func()) {
 func NewCompanion(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "attend LEASE",
-		Short:   "Hold the lease of a caller that may be stopped (for shell, salloc and srun only)",
+		Short:   "Hold the lease for a client that may be suspended (for shell, salloc and srun only)",
 		Example: "  muster attend 000102030405060708090a0b0c0d0e0f",
 		Hidden:  true,
 		Args:    base.ExactArgs("the id of a lease"),

@@ -11,7 +11,7 @@ import (
 )
 
 // StaleUsage is the help of --stale, for commands that read.
-const StaleUsage = "read from any server without asking the leader; the answer may be outdated"
+const StaleUsage = "read from any server without contacting the leader; the result may be out of date"
 
 // ExactArgs is cobra.ExactArgs with an error that names the missing arguments.
 func ExactArgs(names ...string) cobra.PositionalArgs {

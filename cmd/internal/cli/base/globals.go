@@ -44,16 +44,18 @@ func (c *Globals) Register(cmd *cobra.Command) {
 	c.root = cmd
 	// A repeated --servers replaces the earlier value, so that a user can override a shell alias.
 	flagdef.Text(cmd, &c.Servers, "servers", os.Getenv("MUSTER_SERVERS"),
-		"addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS "+
-			"(default: those of your login, or "+DefaultServer+")")
-	flagdef.Bool(cmd, &c.Access.Insecure, "insecure", false, "run or call an open cluster, without TLS, in which every caller is an operator")
+		"comma-separated addresses (host:port) of some or all servers; can also be set with MUSTER_SERVERS "+
+			"(default: the servers that you logged in to, or "+DefaultServer+")")
+	flagdef.Bool(cmd, &c.Access.Insecure, "insecure", false,
+		"run or connect to an open cluster, which does not use TLS and treats every client as an operator")
 	flagdef.Path(cmd, &c.Access.SecretFile, "secret-file", "",
-		"file with the cluster's secret; or set MUSTER_SECRET_FILE (default: DATA-DIR/secret, or that of your user)")
-	flagdef.Path(cmd, &c.Access.CertFile, "cert", "", "your certificate of the servers' --client-ca, instead of a login")
-	flagdef.Path(cmd, &c.Access.KeyFile, "key", "", "key of --cert")
-	flagdef.Path(cmd, &c.Access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
-	flagdef.Duration(cmd, &c.Timeout, "timeout", 10*time.Second, "time limit of the command")
-	flagdef.Choice(cmd, &c.Output, "output,o", "table", "output format: table or json; for 'muster jobs', 'stats' and 'usage' also csv")
+		"file that contains the cluster's secret; can also be set with MUSTER_SECRET_FILE (default: DATA-DIR/secret, or your own secret file)")
+	flagdef.Path(cmd, &c.Access.CertFile, "cert", "",
+		"client certificate to use instead of a login; it must be signed by the servers' --client-ca")
+	flagdef.Path(cmd, &c.Access.KeyFile, "key", "", "private key for --cert")
+	flagdef.Path(cmd, &c.Access.CAFile, "ca", "", "CA certificate for verifying the servers when you use --cert (default: the system's CAs)")
+	flagdef.Duration(cmd, &c.Timeout, "timeout", 10*time.Second, "time limit for the command")
+	flagdef.Choice(cmd, &c.Output, "output,o", "table", "output format: table or json; 'muster jobs', 'stats' and 'usage' also support csv")
 	cmd.PersistentFlags().AddFlagSet(cmd.Flags())
 }
 

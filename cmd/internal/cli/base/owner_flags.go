@@ -18,7 +18,7 @@ type OwnerFlags struct {
 }
 
 func (f *OwnerFlags) Register(cmd *cobra.Command) {
-	flagdef.Text(cmd, &f.owner, "owner", "", "identity whose jobs to list (default: all)")
+	flagdef.Text(cmd, &f.owner, "owner", "", "owner of the jobs to list (default: all owners)")
 	flagdef.Bool(cmd, &f.mine, "mine", false, "list only your own jobs")
 }
 

@@ -21,7 +21,7 @@ const durationUsage = "duration of the measurement"
 const maxBenchConnections = 1<<16 - 1
 
 func New(c *base.Globals) *cobra.Command {
-	return base.Group("bench", "Measure a cluster", newBenchJoins(c), newBenchReports(c), newBenchFailover(c))
+	return base.Group("bench", "Benchmark a cluster", newBenchJoins(c), newBenchReports(c), newBenchFailover(c))
 }
 
 // benchCluster measures the cluster that the flags name and prints the result.

@@ -23,15 +23,15 @@ func newBenchFailover(c *base.Globals) *cobra.Command {
 	modes := strings.Join(failover.Modes, ", ")
 	cmd := &cobra.Command{
 		Use:   "failover",
-		Short: "Measure what a leader change costs",
-		Long: `Measure what a leader change costs. The command starts three servers on this machine and a client
-that writes all the time. In each trial the leader is killed, paused or disconnected for two seconds,
-or transfers its leadership. Mode "rolling" restarts all servers in turn. Mode "replace" adds a new
-server and removes the leader.
+		Short: "Measure how long a failover interrupts clients",
+		Long: `Measure how long a failover interrupts clients. The command starts three servers on this machine,
+and a client that writes continuously. In each trial, the leader is killed, is paused or
+disconnected for two seconds, or transfers its leadership. Mode "rolling" restarts all servers in
+turn. Mode "replace" adds a new server and removes the leader.
 
-The result is the client's pause: the time from the last acknowledged write before the change to the
-first one after it. The exit code is 1 if a write or an order was lost or executed twice, or if a
-healthy member expired. Mode "partition" needs root, because it creates network namespaces.`,
+The result is the pause that the client sees, from the last acknowledged write before the failover
+to the first one after it. The exit code is 1 if a write or an order was lost or executed twice, or
+if a healthy member expired. Mode "partition" requires root, because it creates network namespaces.`,
 		Example: "  muster bench failover\n  muster bench failover --mode transfer --trials 1",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {

@@ -17,8 +17,8 @@ func newBenchJoins(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "joins",
 		Short: "Measure how many members can join per second",
-		Long: `Measure how many members can join per second. Each join is a separate request,
-which a majority of the nodes stores. The members join a new world, which is removed afterwards.`,
+		Long: `Measure how many members can join per second. Each join is a separate request that a majority of the
+nodes must store. The members join a new world, which is removed afterwards.`,
 		Example: "  muster bench joins\n  muster bench joins --callers 1 --duration 1s",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

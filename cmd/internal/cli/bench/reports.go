@@ -21,10 +21,10 @@ func newBenchReports(c *base.Globals) *cobra.Command {
 	var procs int
 	cmd := &cobra.Command{
 		Use:   "reports",
-		Short: "Measure how many heartbeats a cluster takes per second",
-		Long: `Measure how many heartbeats a cluster takes per second. Each session reports that its
-members are alive, waits until a majority of the nodes has logged the report, and reports again. The
-members join a new world, which is removed afterwards.`,
+		Short: "Measure how many heartbeats a cluster can handle per second",
+		Long: `Measure how many heartbeats a cluster can handle per second. Each session sends a heartbeat for its
+members, waits until a majority of the nodes has logged it, and then sends the next one. The members
+join a new world, which is removed afterwards.`,
 		Example: "  muster bench reports\n  muster bench reports --sessions 10 --duration 1s",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -41,7 +41,7 @@ members join a new world, which is removed afterwards.`,
 	}
 	flagdef.Int(cmd, &callers.Number, "sessions", 256, "number of concurrent sessions")
 	flagdef.Int(cmd, &procs, "procs", 64,
-		"number of members per session; unlike in 'muster world create', not the total")
+		"number of members per session (not the total, as it is in 'muster world create')")
 	flagdef.Duration(cmd, &callers.Duration, "duration", 10*time.Second, durationUsage)
 	return cmd
 }

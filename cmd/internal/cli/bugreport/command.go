@@ -29,14 +29,16 @@ func New(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "debug [FILE]",
 		Short: "Write an archive for a bug report",
-		Long: `Write an archive for a bug report: versions, status, settings, alarms and hosts, and each server's
-metrics, recent log and Go profiles. FILE must not exist; the default is muster-debug-TIME.tar.gz.
+		Long: `Write an archive for a bug report. The archive contains versions, status, settings, alarms and
+hosts, as well as each server's metrics, recent log and Go profiles. FILE must not exist yet. It
+defaults to muster-debug-TIME.tar.gz.
 
-No leader is needed. The command notes what it cannot get, and fails only if it gets nothing. Logs
-and profiles need an administrator of a secured cluster. --timeout applies to each request.
+The command works without a leader. It reports anything that it could not collect, and fails only if
+it collects nothing at all. To collect logs and profiles, the cluster must be secured and you must
+be an administrator. --timeout applies to each request.
 
-The archive omits secrets, tokens, URLs, and the commands and output of private jobs. It does contain
-addresses, and the names of hosts, jobs, teams and people.`,
+The archive omits secrets, tokens, URLs, and the commands and output of private jobs. It does
+contain addresses, and the names of hosts, jobs, teams and users.`,
 		Example: `  muster debug
   muster debug --profile cpu --duration 30s cpu.pprof
   muster debug --node n1 --profile heap heap.pprof`,
@@ -53,9 +55,10 @@ addresses, and the names of hosts, jobs, teams and people.`,
 			})
 		},
 	}
-	flagdef.Duration(cmd, &o.duration, "duration", 5*time.Second, "length of the CPU and mutex profiles, from 1s to 1m")
-	flagdef.Text(cmd, &o.node, "node", "", "name of the only server to examine (default: every server, or with --profile the leader)")
-	flagdef.Choice(cmd, &o.profile, "profile", "", "one profile for 'go tool pprof', instead of the archive: cpu, heap, mutex or goroutine")
+	flagdef.Duration(cmd, &o.duration, "duration", 5*time.Second, "duration of the CPU and mutex profiles, from 1s to 1m")
+	flagdef.Text(cmd, &o.node, "node", "", "name of a single server to collect from (default: all servers, or the leader if you use --profile)")
+	flagdef.Choice(cmd, &o.profile, "profile", "",
+		"single profile to write for 'go tool pprof', instead of the archive: cpu, heap, mutex or goroutine")
 	return cmd
 }
 

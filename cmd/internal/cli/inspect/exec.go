@@ -35,15 +35,21 @@ func NewExec(c *base.Globals) *cobra.Command {
 	f := &execFlags{start: &musterv1.ExecStart{}}
 	cmd := &cobra.Command{
 		Use:   "exec JOB[/RANK] [-t] -- PROGRAM ARGS…",
-		Short: "Run a command beside a rank",
-		Long: `Run a command beside a rank, with its user, directory, environment and limits. JOB alone means rank 0.
-With -t and no command, run the shell of that user. The command ends with this one and with its rank.
-It outlasts a change of the leader, a reload of the agent and a minute without a network.
-The history of the job records the program, but not its arguments.
+		Short: "Run a command in a rank's environment",
+		Long: `Run a command in a rank's environment, with the same user, working directory, environment variables
+and limits as the rank. If you omit RANK, rank 0 is used. With -t and no command, run that user's
+shell.
 
-The exit code is that of the command, or 128 plus the signal that ended it. With --all, it is that
-of the lowest rank whose command failed. It is 93 if the command lost its rank, its host or the cluster.
-Muster's own errors begin with "muster:". --timeout limits the start and, if given, the whole command.
+The command is stopped when 'muster exec' or the rank exits. It survives a leader failover, an agent
+reload, and a network outage of up to a minute. The job's history records the program's name, but
+not its arguments.
+
+The exit code is the command's exit code, or 128 plus the signal number if a signal killed it. With
+--all, the exit code comes from the lowest rank on which the command failed. It is 93 if the rank,
+its host or the connection to the cluster was lost. Errors from Muster itself start with "muster:".
+
+By default, --timeout applies only to starting the command. If you specify it explicitly, it limits
+the whole command.
 
 ` + lookup.TargetHelp,
 		Example: `  muster exec train/3 -- nvidia-smi
@@ -66,11 +72,11 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 			})
 		},
 	}
-	flagdef.Bool(cmd, &f.tty, "tty,t", false, "give the command a terminal, which follows the size of this one")
-	flagdef.Bool(cmd, &f.stdin, "stdin,i", true, "pass the standard input on; with --stdin=false the command gets none")
+	flagdef.Bool(cmd, &f.tty, "tty,t", false, "allocate a terminal for the command, and resize it along with your terminal")
+	flagdef.Bool(cmd, &f.stdin, "stdin,i", true, "forward stdin to the command; use --stdin=false to disable this")
 	flagdef.Bool(cmd, &f.start.All, "all", false,
-		"run it beside each rank that has not completed, without input, and print the rank before each line")
-	flagdef.Uint32(cmd, &f.start.Parallel, "parallel", 32, "with --all, number of commands at a time")
+		"run the command, without stdin, on every rank that has not completed, and prefix each output line with its rank")
+	flagdef.Uint32(cmd, &f.start.Parallel, "parallel", 32, "maximum number of commands to run concurrently with --all")
 	return cmd
 }
 

@@ -21,8 +21,8 @@ func NewExplain(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain JOB[/RANK]",
 		Short: "Explain the status of a job or rank, and what happens next",
-		Long: `Explain the status of a job or rank, and what happens next. Of a job that ended long ago, show its record
-in the history.
+		Long: `Explain the status of a job or rank, and what happens next. For a job that ended long ago, show its
+record from the job history.
 
 ` + lookup.TargetHelp,
 		Example: `  muster explain train

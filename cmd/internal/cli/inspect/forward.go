@@ -34,13 +34,17 @@ const minForwardPause, maxForwardPause = 100 * time.Millisecond, 3 * time.Second
 func NewForward(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "forward JOB[/RANK] [LOCAL:]PORT",
-		Short: "Forward a port of this machine to a rank's machine",
-		Long: `Forward a port of 127.0.0.1 to a port on the machine of a rank. JOB alone means rank 0. LOCAL is
-PORT by default, and 0 chooses a free one. Every user of this machine can connect to it.
-A connection is refused if another person's job listens on PORT; a line then names the ports of yours.
+		Short: "Forward a local port to a rank's machine",
+		Long: `Forward a port on 127.0.0.1 to a port on the machine where a rank is running. If you omit RANK, rank
+0 is used. LOCAL defaults to PORT, and 0 picks a free port. Any user on this machine can connect to
+the local port.
 
-The command needs the rights of 'muster exec'. It waits for the rank, follows it through restarts
-and moves, and exits with 0 when the job ends. --timeout, if given, limits the whole command.
+If another user's job is listening on PORT, the connection is refused, and the command prints the
+ports that your job is listening on.
+
+The command requires the same permissions as 'muster exec'. It waits for the rank to start,
+reconnects when the rank restarts or moves, and exits with code 0 when the job ends. If you specify
+--timeout, it limits the whole command.
 
 ` + lookup.TargetHelp,
 		Example: `  muster forward train 6006

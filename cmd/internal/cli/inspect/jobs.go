@@ -34,11 +34,14 @@ func NewJobs(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "jobs [JOB | PATTERN …]",
 		Short: "List your jobs",
-		Long: `List your jobs that wait or run, and those that have ended in the last hour. An array or a job of roles
-takes one line. Names, numbers and patterns such as 'sweep-*' narrow the list. A task stands for its array.
-The table begins with the jobs that hang, idle on their GPUs, keep restarting, are slow, or cannot start.
+		Long: `List your pending and running jobs, and your jobs that ended in the last hour. An array or a job
+with roles is shown as one line. To filter the list, specify job names, job numbers or patterns such
+as 'sweep-*'. Specifying a task selects its whole array.
 
--o json and -o csv also have each job's command, times, exit code, GPU time and peak memory.`,
+Jobs with problems are listed first. These are jobs that hang, leave their GPUs idle, keep
+restarting, are slow, or cannot start.
+
+-o json and -o csv also include each job's command, timestamps, exit code, GPU time and peak memory.`,
 		Example: `  muster jobs
   muster jobs 'hello*'
   muster jobs --all --status pending --watch
@@ -67,13 +70,13 @@ The table begins with the jobs that hang, idle on their GPUs, keep restarting, a
 			})
 		},
 	}
-	flagdef.Bool(cmd, &f.all, "all,a", false, "list the jobs of all owners that you may see")
-	flagdef.Text(cmd, &f.request.Owner, "owner", "", "identity whose jobs to list instead of yours")
-	flagdef.Text(cmd, &f.request.Team, "team", "", "team whose jobs to list instead of yours")
+	flagdef.Bool(cmd, &f.all, "all,a", false, "list all jobs that you are allowed to see, not only your own")
+	flagdef.Text(cmd, &f.request.Owner, "owner", "", "owner of the jobs to list, instead of your own jobs")
+	flagdef.Text(cmd, &f.request.Team, "team", "", "team whose jobs to list, instead of your own jobs")
 	flagdef.Choices(cmd, &f.statuses, "status", nil, "statuses of the jobs to list, such as pending,failed (default: all)")
-	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value that the jobs must have; may be repeated")
-	flagdef.Text(cmd, &f.since, "since", "1h", "period whose ended jobs are listed, such as 30d, or its first day, or all")
-	flagdef.Bool(cmd, &f.watch, "watch,w", false, "keep the list current, until Ctrl-C or the end of a --timeout that you give")
+	flagdef.Labels(cmd, &f.labels, "label", nil, "label that the jobs must have, as key=value; may be repeated")
+	flagdef.Text(cmd, &f.since, "since", "1h", "period for which to include ended jobs, as a duration such as 30d, a start date, or all")
+	flagdef.Bool(cmd, &f.watch, "watch,w", false, "keep updating the list until you press Ctrl-C, or until --timeout expires if you specify it")
 	return cmd
 }
 

@@ -42,13 +42,16 @@ func NewLogs(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "logs JOB[/RANK]",
 		Short: "Print the output of a job",
-		Long: `Print the output of one rank, or of all ranks of a job. Their hosts send it through the cluster.
-If a host has gone, the servers still have the last output of its ranks.
+		Long: `Print the output of one rank, or of all ranks of a job. The hosts send the output through the
+servers. If a host is no longer available, the servers still have the most recent output of its
+ranks.
 
-In a job of roles a line begins with [ROLE-REPLICA/RANK], and in an array with [INDEX/RANK]. --follow
-includes the parts that start later, and waits for the turn of a task.
+For a job with roles, each line is prefixed with [ROLE-REPLICA/RANK]. For an array, the prefix is
+[INDEX/RANK]. --follow includes tasks and replicas that start later, and waits for a task that has
+not started yet.
 
-With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.
+With --state-dir or --log-dir, the command reads the log files on this machine instead, and does not
+require a cluster.
 
 ` + lookup.TargetHelp,
 		Example: `  muster logs train -n 1
@@ -60,13 +63,13 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(c, cmd, args[0]) },
 	}
 	flagdef.Bool(cmd, &f.follow, "follow,f", false,
-		"continue with new output, also of later attempts, until the job has ended")
-	flagdef.Int32(cmd, &f.lastLines, "lines,n", -1, "number of last lines per rank; -1 = all")
-	flagdef.Uint32(cmd, &req.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
+		"keep printing new output, including that of later attempts, until the job ends")
+	flagdef.Int32(cmd, &f.lastLines, "lines,n", -1, "number of lines to print from the end of each rank's output, or -1 for all")
+	flagdef.Uint32(cmd, &req.Attempt, "attempt", 0, "attempt to print, counted from 1 (default: the latest run of each rank)")
 	flagdef.TextOf(parse.ReadTime)(cmd, &f.at, "at", "",
-		"time, such as \"2026-03-01 04:12:30 UTC\" or \"10m ago\", that selects an earlier run of each rank, or an earlier failure")
+		"point in time that selects an earlier run of each rank, or an earlier failure, such as \"2026-03-01 04:12:30 UTC\" or \"10m ago\"")
 	flagdef.Bool(cmd, &req.AroundFailure, "around-failure", false,
-		"only the ten seconds before the first cause, in the order of time (UTC)")
+		"print only the ten seconds of output before the first failure, in chronological order with UTC timestamps")
 	flagdef.Uint64(cmd, &req.Generation, "generation", 0, "generation of the job (default: the latest)")
 	flagdef.Path(cmd, &f.stateDir, "state-dir", "", "state directory of a host agent on this machine")
 	flagdef.Path(cmd, &f.logDir, "log-dir", "", "log directory of a host agent on this machine")

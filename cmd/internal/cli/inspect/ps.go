@@ -19,12 +19,15 @@ func NewPs(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ps JOB[/RANK]",
 		Short: "List the ranks of a job, or how they ended",
-		Long: `List the ranks of a job, or how they ended. For ranks that hosts run, MEMORY is what all processes of
-the rank use now, without the page cache. PEAK is the most that they have used, and CPU is their processor
-time. The numbers of a running rank are a few seconds old. With --standby, START is warm or cold, and STANDBY
-is the process that is parked for the next start. Its memory is a part of MEMORY.
+		Long: `List the ranks of a job, or how they ended. For an array, list the ranks of the tasks that have been
+released to run and have not ended yet.
 
-Of an array, list the ranks of the tasks whose turn has come and that have not ended.
+For ranks that run on hosts, MEMORY is the current memory usage of all the rank's processes,
+excluding the page cache. PEAK is their peak memory usage, and CPU is their CPU time. The values for
+a running rank are a few seconds old.
+
+For a job with --standby, START shows whether the start was warm or cold, and STANDBY shows the
+standby process that is waiting for the next start. Its memory is included in MEMORY.
 
 ` + lookup.TargetHelp,
 		Example: `  muster ps train

@@ -42,12 +42,14 @@ Host *.muster "!*'*"
 func NewSSHConfig(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ssh-config",
-		Short: "Print the configuration with which ssh reaches jobs",
-		Long: `Print the configuration with which ssh, scp, sftp, rsync and editors reach jobs. Then JOB.muster is
-rank 0 of a job, and JOB.3.muster is rank 3. The connection has the rights of 'muster exec', and
-needs no key, no sshd and no route to the host.
+		Short: "Print an SSH configuration for connecting to jobs",
+		Long: `Print an SSH configuration that lets ssh, scp, sftp, rsync and editors connect to jobs. With this
+configuration, the host name JOB.muster refers to rank 0 of a job, and JOB.3.muster to rank 3. The
+connection uses the same permissions as 'muster exec'. It does not require an SSH key, an sshd, or a
+network route to the host.
 
-The configuration has the path of this binary, and any servers and credential files that you give now.`,
+The configuration contains the path of this binary, and any servers and credential files that you
+pass to this command.`,
 		Example: `  muster ssh-config >> ~/.ssh/config
   muster ssh-config > jobs.conf`,
 		Args: cobra.NoArgs,
@@ -174,7 +176,7 @@ func beginSSH(ctx context.Context, cluster *client.Cluster, start *musterv1.Exec
 
 func NewSSHServer() *cobra.Command {
 	return &cobra.Command{
-		Use: "ssh-server", Short: "Serve SSH on the standard input and output (for host agents only)", Hidden: true, Args: cobra.NoArgs,
+		Use: "ssh-server", Short: "Serve SSH on stdin and stdout (for host agents only)", Hidden: true, Args: cobra.NoArgs,
 		Example: "  muster ssh-server",
 		RunE: func(*cobra.Command, []string) error {
 			signal.Reset(syscall.SIGTERM) // the server handles it by itself

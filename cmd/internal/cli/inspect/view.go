@@ -24,8 +24,8 @@ func NewView(c *base.Globals) *cobra.Command {
 		Short: "Show worlds with all their procs",
 		Long: `Show worlds with all their procs.
 
-Up to 2,000 worlds and 10,000 procs are read as of one state number, which the first line shows. The
-rest is read in pages that may be newer.`,
+Up to 2,000 worlds and 10,000 procs are read as one consistent snapshot, whose state number is shown
+on the first line. Any further results are read in pages, which may reflect a newer state.`,
 		Example: "  muster view --world train --label team=vision",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
@@ -49,8 +49,8 @@ rest is read in pages that may be newer.`,
 		},
 	}
 	flagdef.Names(cmd, &req.Worlds, "world", nil, "world or job to show; may be repeated (default: all)")
-	flagdef.Labels(cmd, &worldLabels, "label", nil, "label key=value that worlds must have; may be repeated")
-	flagdef.Labels(cmd, &procLabels, "proc-label", nil, "label key=value that procs must have; may be repeated")
+	flagdef.Labels(cmd, &worldLabels, "label", nil, "label that worlds must have, as key=value; may be repeated")
+	flagdef.Labels(cmd, &procLabels, "proc-label", nil, "label that procs must have, as key=value; may be repeated")
 	flagdef.Bool(cmd, &req.IncludeEnded, "ended", false, base.EndedUsage)
 	flagdef.Bool(cmd, &req.Stale, "stale", false, base.StaleUsage)
 	return cmd

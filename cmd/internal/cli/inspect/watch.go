@@ -33,16 +33,18 @@ func NewWatch(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "watch [WORLD | JOB …]",
 		Short: "Print events as they happen",
-		Long: `Print events of all worlds, or of those named. The name of a job selects its events and those of its
-worlds. With -o json, each event is one line. The command ends with Ctrl-C, after a --timeout that was
-given, or when its output has no reader left.
+		Long: `Print the events of all worlds, or only of the specified worlds. A job name selects the events of
+the job and of all its worlds. With -o json, each event is printed on one line. The command runs
+until you press Ctrl-C, until --timeout expires if you specify it, or until its output pipe is
+closed.
 
-To resume without a gap, pass the number of the last event that you processed to --from. The command
-exits with 1 if the cluster no longer keeps the events that follow.
+To resume without missing events, pass the number of the last event that you processed to --from.
+The command exits with code 1 if the cluster no longer has the events after that number.
 
-With --exec, a shell command runs for each event instead, one after the other. It reads the event as
-JSON from its standard input, and has MUSTER_EVENT (the kind), MUSTER_WORLD, MUSTER_JOB,
-MUSTER_STATUS, MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues.`,
+With --exec, the events are not printed. Instead, a shell command runs for each event, one at a
+time. It receives the event as JSON on stdin, and the environment variables MUSTER_EVENT (the kind
+of event), MUSTER_WORLD, MUSTER_JOB, MUSTER_STATUS, MUSTER_TEXT and MUSTER_NUMBER. If the shell
+command fails, 'muster watch' reports the failure and continues.`,
 		Example: `  muster watch train
   muster watch --kind world-status --kind proc-expired
   muster watch eval -o json --from 1763900000000123 --timeout 2s
@@ -55,7 +57,7 @@ MUSTER_STATUS, MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports tha
 	flagdef.Names(cmd, &f.kinds, "kind", nil,
 		"kind of events to print, such as world-status; may be repeated (default: all)")
 	flagdef.Bool(cmd, &f.access, "access", false,
-		"print the audit events instead: changes of access and settings, and restores; --from 1 begins with the first")
+		"print audit events instead, which record restores and changes to access and settings; use --from 1 to start with the first event")
 	flagdef.Text(cmd, &f.command, "exec", "", "shell command to run for each event")
 	return cmd
 }

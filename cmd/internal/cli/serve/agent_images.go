@@ -30,14 +30,15 @@ type imageFlags struct {
 func (f *imageFlags) register(cmd *cobra.Command, defaultDir string) {
 	flagdef.Directory(cmd, &f.dir, "image-dir", "",
 		"directory on a local disk for images and containers (default: "+defaultDir+")")
-	flagdef.Size(cmd, &f.cacheBytes, "image-cache", 0, "space for unpacked images, such as 500G (default: half of their disk)")
+	flagdef.Size(cmd, &f.cacheBytes, "image-cache", 0,
+		"disk space for unpacked images, such as 500G (default: half of the disk that stores them)")
 	flagdef.Path(cmd, &f.cdiDir, "cdi-dir", "",
-		"directory with the CDI file of NVIDIA's driver (default: /etc/cdi and /var/run/cdi)")
+		"directory that contains the CDI file for the NVIDIA driver (default: /etc/cdi and /var/run/cdi)")
 }
 
 func (f *imageFlags) registerMounts(cmd *cobra.Command) {
 	flagdef.Names(cmd, &f.mounts, "image-mount", nil,
-		"path SOURCE[:TARGET][:ro] that each job with --image sees, such as /scratch; may be repeated")
+		"path to mount into every job that uses --image, as SOURCE[:TARGET][:ro], such as /scratch; may be repeated")
 }
 
 // engine returns the agent's container engine. stateDir is empty for `muster run` and `dev`.

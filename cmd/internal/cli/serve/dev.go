@@ -47,7 +47,7 @@ func NewDev(c *base.Globals) *cobra.Command {
 	f := &devFlags{}
 	cmd := &cobra.Command{
 		Use:     "dev",
-		Short:   "Run a cluster of three nodes and a host in this process, for development",
+		Short:   "Run a development cluster of three nodes and one host in a single process",
 		Example: "  muster dev",
 		Args:    cobra.NoArgs,
 		PreRunE: needsLinux,
@@ -59,15 +59,15 @@ func NewDev(c *base.Globals) *cobra.Command {
 			return f.run(cmd.Context(), access, c.Version, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
-	flagdef.Int(cmd, &f.port, "port", 7380, "port of the first node; the others use the next two; 0 picks free ports")
+	flagdef.Int(cmd, &f.port, "port", 7380, "port of the first node; the other nodes use the next two ports; 0 picks free ports")
 	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
 	flagdef.Directory(cmd, &f.logDir, "log-dir", filepath.Join(DefaultStateDir(os.Getuid()), "logs"), "directory for the output of ranks")
-	base.DescribeDefault(cmd, "log-dir", "logs in the default --state-dir of 'muster host'")
+	base.DescribeDefault(cmd, "log-dir", "logs, inside the default --state-dir of 'muster host'")
 	f.logBound.register(cmd)
 	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", "error", logLevelUsage)
 	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
 	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", node.Profiles[0].Timeout,
-		"silence of the leader before an election; raise it on a busy machine")
+		"time without contact from the leader before an election starts; increase it on a busy machine")
 	f.settings.register(cmd, fsm.Never) // The default of --max-grace is never.
 	return cmd
 }

@@ -15,8 +15,8 @@ const leastInterval = 10 * time.Millisecond
 
 func (f *agentFlags) registerGPUs(cmd *cobra.Command) {
 	flagdef.Path(cmd, &f.gpus.KernelLog, "kernel-log", "",
-		"file or FIFO with the kernel's records, which show faults of GPUs (default: /dev/kmsg)")
-	flagdef.Duration(cmd, &f.gpus.Poll, "gpu-poll", gpu.DefaultPoll, "time between two readings of the use and health of GPUs, or 0 for none")
+		"file or FIFO to read the kernel log from, to detect GPU faults (default: /dev/kmsg)")
+	flagdef.Duration(cmd, &f.gpus.Poll, "gpu-poll", gpu.DefaultPoll, "interval for polling GPU utilization and health, or 0 to disable polling")
 }
 
 func (f *agentFlags) gpuOptions() (gpu.Options, error) {
@@ -32,9 +32,10 @@ func (f *agentFlags) gpuOptions() (gpu.Options, error) {
 }
 
 func (f *hostFlags) registerHealth(cmd *cobra.Command) {
-	flagdef.Bool(cmd, &f.gpus.AvoidBusy, "avoid-busy-gpus", false, "give no rank a GPU while a process from outside Muster holds its memory")
+	flagdef.Bool(cmd, &f.gpus.AvoidBusy, "avoid-busy-gpus", false,
+		"do not assign a GPU to a rank while a process outside Muster is using its memory")
 	flagdef.Duration(cmd, &f.checkEvery, "check-every", 0,
-		"time between two runs of --check while the host is idle; after a failure it gets no ranks until one passes (default: never)")
+		"interval for running --check while the host is idle; after a failure, the host gets no ranks until the check passes (default: never)")
 }
 
 func (f *hostFlags) checkHealth() error {

@@ -46,16 +46,21 @@ func NewHost(c *base.Globals) *cobra.Command {
 	f := &hostFlags{}
 	cmd := &cobra.Command{
 		Use:   "host",
-		Short: "Make this machine a host, which runs ranks",
-		Long: `Make this machine a host of the cluster: run the agent that starts and supervises ranks on it. The
-cluster gives it work from all worlds, or with --world from some only.
+		Short: "Run the agent that makes this machine a host",
+		Long: `Run the agent that makes this machine a host of the cluster. The agent starts and supervises ranks
+on this machine. By default, the host runs ranks of any world. Use --world to restrict it to
+specific worlds.
 
-Ranks outlive their agent. If it crashes or is upgraded, start it again with the same --state-dir: it
-takes over the running programs, also under another name. An agent with a new --state-dir stops them
-before it starts others. SIGHUP makes an agent replace itself by the binary on disk.
+Ranks keep running when their agent goes away. After a crash or an upgrade, start the agent again
+with the same --state-dir. It then takes over the running programs, even if the host's name has
+changed. An agent with a new --state-dir stops those programs before it starts new ones. On SIGHUP,
+the agent replaces itself with the binary on disk.
 
-With --world, the agent exits when those worlds have ended, with 0 if they completed or were stopped
-and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills them at once.`,
+With --world, the agent exits when the specified worlds have ended. The exit code is 0 if they all
+completed or were stopped, and 1 if any of them failed.
+
+On SIGTERM or Ctrl-C, the agent stops its ranks before it exits. Press Ctrl-C twice to kill them
+immediately.`,
 		Example: `  muster host
   muster host --label rack=b --check "nvidia-smi -L"
   muster host --machine node-a --slots 2 --advertise 10.0.0.1 --state-dir /var/lib/muster/a
@@ -75,49 +80,53 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},
 	}
-	flagdef.Names(cmd, &f.worlds, "world", nil, "run ranks of this world only; may be repeated (default: all worlds)")
+	flagdef.Names(cmd, &f.worlds, "world", nil, "world to reserve this host for; may be repeated (default: all worlds)")
 	flagdef.Path(cmd, &f.login, "login", "",
-		"invitation of 'muster access add', its file, or -; needed once, since the agent keeps its token in --state-dir")
+		"invitation from 'muster access add', a file that contains it, or - for stdin; "+
+			"required only once, because the agent stores its token in --state-dir")
 	flagdef.Text(cmd, &f.user, "user", "",
-		"user that programs run as, by name or as UID:GID,GID…, for an agent of root (default: that of the agent)")
+		"user that a root agent runs programs as, either a name or UID:GID,GID… (default: the agent's user)")
 	flagdef.Uint32(cmd, &f.slots, "slots", 0,
-		"number of ranks to run at once (default: that of the devices, not counting ranks with --gpus 0; "+
-			"without devices that of the processors; with --world, no limit)")
-	flagdef.ListOf(parse.ReadDevices)(cmd, &f.devices, "devices", "auto", "devices to give to ranks, such as 0-3 or 0,2, or none; "+
-		"auto takes those in CUDA_VISIBLE_DEVICES, else all of NVIDIA's or AMD's")
+		"maximum number of concurrent ranks (default: one per GPU, not counting ranks with --gpus 0; one per CPU on a host without GPUs; "+
+			"unlimited with --world)")
+	flagdef.ListOf(parse.ReadDevices)(cmd, &f.devices, "devices", "auto",
+		"devices to assign to ranks, such as 0-3 or 0,2, or none; "+
+			"auto uses the GPUs in CUDA_VISIBLE_DEVICES, or otherwise all NVIDIA or AMD GPUs")
 	flagdef.Bool(cmd, &f.oneGPUList, "one-gpu-list", false,
-		"list a rank's AMD GPUs only in CUDA_VISIBLE_DEVICES, and not in HIP_VISIBLE_DEVICES, so that its program can narrow the list")
-	cmd.Flags().Var(&f.cpus, "cpus", "processors to offer to worlds with --cpus "+
-		"(default: those of the machine or container; without --world, one less if it has more than 16)")
-	cmd.Flags().Var(&f.memory, "memory", "memory to offer to worlds with --memory, such as 500G "+
-		"(default: that of the machine or container; without --world, less 5 % and at least 256M)")
+		"list a rank's AMD GPUs only in CUDA_VISIBLE_DEVICES, not in HIP_VISIBLE_DEVICES, so that the program can select a subset of them")
+	cmd.Flags().Var(&f.cpus, "cpus",
+		"number of CPUs available to worlds that request --cpus (default: all CPUs of the machine or container; "+
+			"without --world, one is held back if there are more than 16)")
+	cmd.Flags().Var(&f.memory, "memory",
+		"memory available to worlds that request --memory, such as 500G (default: all memory of the machine or container; "+
+			"without --world, 5% is held back, but at least 256M)")
 	flagdef.Text(cmd, &f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
 	f.registerHealth(cmd)
-	flagdef.Bool(cmd, &f.stay, "stay", false, "with --world, wait until an ended world is created again")
+	flagdef.Bool(cmd, &f.stay, "stay", false, "with --world, keep running after a world ends, and wait for it to be created again")
 	flagdef.Directory(cmd, &f.stateDir, "state-dir", DefaultStateDir(os.Getuid()),
-		"directory for the agent's identity and running ranks; one for each agent of a machine")
+		"directory where the agent stores its identity and the state of running ranks; each agent on a machine requires its own")
 	base.DescribeDefault(cmd, "state-dir",
-		"/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
+		"/var/lib/muster/host for root, otherwise muster/host in XDG_STATE_HOME or ~/.local/state")
 	flagdef.Directory(cmd, &f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
 	f.logBound.register(cmd)
-	flagdef.Directory(cmd, &f.uploadDir, "upload-dir", "", "directory on a local disk for the uploads of worlds "+
-		"(default: STATE-DIR, and /var/lib for programs of other users)")
+	flagdef.Directory(cmd, &f.uploadDir, "upload-dir", "",
+		"directory on a local disk for uploaded files (default: STATE-DIR, or /var/lib for programs that run as other users)")
 	f.images.register(cmd, "STATE-DIR")
 	f.images.registerMounts(cmd)
 	f.limits.register(cmd)
-	flagdef.Duration(cmd, &f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
-	flagdef.Text(cmd, &f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
-	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value of this host; may be repeated")
-	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
-	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
+	flagdef.Duration(cmd, &f.keep, "keep", 2*time.Minute, "time that ranks keep running without an agent before they are stopped")
+	flagdef.Text(cmd, &f.machine, "machine", "", "unique name of this host (default: the machine's host name)")
+	flagdef.Labels(cmd, &f.labels, "label", nil, "label for this host, as key=value; may be repeated")
+	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take over this host's name even if another agent is still using it")
+	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "reject commands from 'muster exec'")
 	flagdef.Bool(cmd, new(bool), inheritsFlag, false, "") // An upgrading agent probes for this flag.
 	_ = cmd.Flags().MarkHidden(inheritsFlag)
 	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
 		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
 	flagdef.Duration(cmd, &f.orphanTimeout, "orphan-timeout", 2*time.Minute,
-		"time after the end of the lease until --orphan stop takes effect")
-	f.register(cmd, "info", "time for ranks to exit when this agent stops them by itself, as after SIGTERM; "+
-		"unlike --grace of a world, it does not apply to stops by the cluster (default: the world's)")
+		"time to wait after the lease expires before --orphan stop takes effect")
+	f.register(cmd, "info", "time that ranks have to exit when the agent itself stops them, for example after SIGTERM; "+
+		"unlike a world's --grace, it does not apply when the cluster stops them (default: the world's grace period)")
 	return cmd
 }
 

@@ -22,14 +22,14 @@ type confinementFlags struct {
 
 func (f *confinementFlags) register(cmd *cobra.Command) {
 	flagdef.Choice(cmd, &f.cgroups, "cgroups", cmp.Or(os.Getenv("MUSTER_CGROUPS"), "auto"),
-		"use of control groups, which enforce the limits of ranks: auto (where the agent may), "+
-			"delegated (also in a group of cgroup 2 that systemd has not marked as the agent's own), or off; or set MUSTER_CGROUPS")
-	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that a rank may have if its world gives none "+
-		"(default: a quarter of what the machine allows)")
+		"use of cgroups to enforce resource limits: auto (where the agent has permission), "+
+			"delegated (also in a v2 cgroup that systemd has not marked as delegated to the agent), or off; can also be set with MUSTER_CGROUPS")
+	flagdef.Uint32(cmd, &f.processes, "max-processes", 0,
+		"maximum number of processes and threads per rank, for worlds that do not set a limit (default: a quarter of the machine's limit)")
 	flagdef.Bool(cmd, &f.fenceGPUs, "fence-gpus", false,
-		"let ranks open only the GPUs of their world, whose numbers then begin at 0; needs root and control groups")
+		"allow ranks to open only their own world's GPUs, which are then numbered from 0; requires root and cgroups")
 	flagdef.Bool(cmd, &f.pinCPUs, "pin-cpus", true,
-		"give each rank with a whole number of CPUs its own cores, near its GPUs; needs control groups")
+		"pin each rank that requests a whole number of CPUs to dedicated cores near its GPUs; requires cgroups")
 }
 
 func (f *confinementFlags) confinement() (agent.Confinement, error) {

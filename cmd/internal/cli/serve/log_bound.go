@@ -12,8 +12,9 @@ import (
 type logBoundFlag struct{ bytes int64 }
 
 func (f *logBoundFlag) register(cmd *cobra.Command) {
-	flagdef.Size(cmd, &f.bytes, "log-dir-bytes", 0, "size of all logs in --log-dir beyond which the oldest ones of ended runs are deleted "+
-		"(default: a quarter of the file system, and no more than the logs leave free)")
+	flagdef.Size(cmd, &f.bytes, "log-dir-bytes", 0,
+		"maximum total size of the logs in --log-dir; above it, the oldest logs of finished runs are deleted "+
+			"(default: a quarter of the file system, but no more than the remaining free space)")
 }
 
 // logs returns a log store in dir whose size is limited by the flag.

@@ -51,27 +51,32 @@ func NewRun(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run [-n N] [--nnodes M --head NODES] -- PROGRAM ARGS…",
 		Short: "Run a program as N ranks and wait for them",
-		Long: `Run a program as N ranks and wait for them. Each output line is prefixed with its rank. Rank 0 reads
-the standard input; if that is a terminal, only with --tty.
+		Long: `Run a program as N ranks and wait for them to finish. Each output line is prefixed with its rank.
+Rank 0 receives stdin. If stdin is a terminal, rank 0 receives it only with --tty.
 
-To use several machines, run the same command on each, with --nnodes and --head. The head nodes
-serve the cluster of the job while it runs. With three of them, one may be lost.
-Under srun, neither flag is needed: start one task on each node, with a processor for each rank.
-With --servers, the job uses a permanent cluster; outside of Slurm it then needs --nnodes and
---world. The ranks start once all machines have joined.
-With --nnodes MIN:MAX and --restart all, the job goes on without a lost machine, and grows when
-another one joins.
-Without --servers, all machines need your secret: a shared home directory has it, or else set
-MUSTER_SECRET to the output of 'muster secret new'.
+To use several machines, run the same command on each machine, with --nnodes and --head. The head
+nodes run a temporary cluster for the job. With three head nodes, the job's cluster survives the
+loss of one. Under srun, you can omit both flags: start one task per node, with one CPU for each
+rank.
 
-Restarts and stalled ranks are reported on standard error. --timeout limits each request to the
-cluster, and --time the job.
+With --servers, the job uses a permanent cluster instead. Outside Slurm, this requires --nnodes and
+--world. The ranks start when all machines have joined.
 
-The exit code is 0 if every rank succeeded, else that of the first rank that failed, or 93 if a
-machine was lost (3 if the heads were): then the same job may succeed on other machines. It is
-124 if the job has reached its time limit.
-Ctrl-C, SIGTERM, SIGQUIT and a closed terminal stop all ranks on all machines; pressing Ctrl-C
-twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
+With --nnodes MIN:MAX and --restart all, the job continues when a machine is lost, and grows when
+another machine joins.
+
+Without --servers, all machines must have your secret. They already have it if they share your home
+directory. Otherwise, set MUSTER_SECRET on all of them to the same output of 'muster secret new'.
+
+Restarts and stalled ranks are reported on stderr. Use --time to limit the job's run time. --timeout
+limits only individual requests to the cluster.
+
+The exit code is 0 if every rank succeeded. Otherwise, it is the exit code of the first rank that
+failed. It is 93 if a machine was lost, and 3 if the head nodes were lost. In these two cases, the
+same job may succeed on other machines. The exit code is 124 if the job reached its time limit.
+
+Ctrl-C, SIGTERM, SIGQUIT or closing the terminal stops all ranks on all machines. Press Ctrl-C twice
+to kill the ranks on this machine. SIGUSR1, SIGUSR2 and SIGHUP are forwarded to the ranks.`,
 		Example: `  muster run -n 8 -- ./train.sh
   muster run -n 8 --gpus 1 --time 4h --warn USR1@5m -- python3 train.py
   muster run -n 8 --restart all --max-restarts 10 -- python3 train.py
@@ -106,29 +111,34 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	}
 	flags := cmd.Flags()
 	flagdef.Uint32(cmd, &f.perNode, "procs,n", 1,
-		"number of ranks on each machine; unlike in 'muster world create', not the total")
-	flagdef.CountRange(cmd, &f.nodes, "nnodes", "number of machines that run this command, or MIN:MAX; under srun, by default all that do")
+		"number of ranks per machine (not the total, as it is in 'muster world create')")
+	flagdef.CountRange(cmd, &f.nodes, "nnodes",
+		"number of machines that run this command, or a range MIN:MAX; under srun, it defaults to the number of nodes in the job step")
 	flagdef.ListOf(parse.ReadHeads)(cmd, &f.heads, "head", "",
-		"machines that serve the job's cluster, as NAME or NAME:PORT: the first three, or the first of fewer (default: the nodes of the Slurm job)")
-	flagdef.Text(cmd, &f.world, "world", "", "name of the job, the same on all machines and not used before "+
-		"(default: from the id of the Slurm job, else from --head, else random)")
-	flagdef.Bool(cmd, &f.replace, "replace", false, "reuse the name of an ended world; give it on all machines")
-	flagdef.Choice(cmd, &f.onFailure, "on-failure", "stop", "action on the other ranks when one fails: stop or keep")
+		"machines that run the job's cluster, as NAME or NAME:PORT; the first three are used, "+
+			"or only the first if you list fewer than three (default: the nodes of the Slurm job)")
+	flagdef.Text(cmd, &f.world, "world", "",
+		"name of the job, which must be new and the same on all machines "+
+			"(default: derived from the Slurm job ID or from --head, otherwise random)")
+	flagdef.Bool(cmd, &f.replace, "replace", false, "reuse the name of a world that has ended; pass this flag on all machines")
+	flagdef.Choice(cmd, &f.onFailure, "on-failure", "stop", "action to take on the other ranks when a rank fails: stop or keep")
 	flagdef.Text(cmd, &f.notify, "notify", "", specflags.NotifyUsage)
-	flags.Var(&f.start, "start-timeout", "time limit for all machines to join, in each attempt (default: 10m for the heads, none for the others)")
-	flags.Var(&f.eviction, "eviction", "time that the job may be unhealthy, or its heads silent, before all ranks are stopped, or never (default 30s)")
+	flags.Var(&f.start, "start-timeout",
+		"time limit for all machines to join, per attempt (default: 10m for head nodes, none for other machines)")
+	flags.Var(&f.eviction, "eviction",
+		"time that the job can be unhealthy, or its head nodes unreachable, before all ranks are stopped, or never (default 30s)")
 	flagdef.Directory(cmd, &f.logDir, "log-dir", "",
-		"directory to keep the ranks' output in, as RANK.log; earlier runs become RANK.1.log and so on (default: not kept)")
-	flagdef.Bool(cmd, &f.tag, "tag", true, "print the rank before each output line")
-	flagdef.Bool(cmd, &f.noTag, "no-tag", false, "as --tag=false")
+		"directory to store each rank's output in, as RANK.log; logs of earlier runs are renamed to RANK.1.log and so on (default: not stored)")
+	flagdef.Bool(cmd, &f.tag, "tag", true, "prefix each output line with its rank")
+	flagdef.Bool(cmd, &f.noTag, "no-tag", false, "same as --tag=false")
 	flagdef.List(cmd, &f.quietRanks, "quiet-ranks", "", "ranks whose output is not printed, such as 1-7")
-	flagdef.Bool(cmd, &f.tty, "tty", false, "give rank 0 a terminal and the standard input, and print its output only")
-	flagdef.Bool(cmd, &f.allowExec, "allow-exec", false, "accept 'muster exec', which lets the operators of your team run commands as you")
+	flagdef.Bool(cmd, &f.tty, "tty", false, "attach rank 0 to a terminal and to stdin, and print only that rank's output")
+	flagdef.Bool(cmd, &f.allowExec, "allow-exec", false, "allow 'muster exec', which lets your team's operators run commands as you")
 	f.register(cmd, "error", specflags.WorldGraceUsage)
 	f.images.register(cmd, runImageDir)
 	f.program.Register(cmd)
 	f.program.RegisterStartup(cmd)
-	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
+	flags.Lookup("cwd").Usage = "working directory of the program (default: the current directory)"
 	f.restart.Register(cmd)
 	f.elastic.Register(cmd)
 	f.resources.Register(cmd, "the ranks see what this command sees", "no limit")

@@ -21,7 +21,7 @@ import (
 	"muster/transport/tlsconf"
 )
 
-const openMetricsUsage = "serve /metrics without a credential, also over plain HTTP"
+const openMetricsUsage = "serve /metrics without authentication, including over plain HTTP"
 
 type serverFlags struct {
 	node             string
@@ -53,57 +53,61 @@ func NewServer(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run one node of a cluster",
-		Long: `Run one node of a cluster. Start every node with the same --peers; on their first start, with empty
-data directories, they form the cluster. Without flags, the server is a cluster of its own.
-Later servers need only --join with the address of a running one. If --join names only addresses of
---peers, all servers can have both flags: those in --peers form the cluster, and the others join it.
+		Long: `Run one node of a cluster. Start every node with the same --peers. The nodes form the cluster when
+they first start with empty data directories. Without flags, the server forms a single-node cluster.
 
-All nodes need the same secret. The first one creates it in /var/lib/muster/secret, or for other
-users than root in ~/.local/state/muster/secret: copy that file to the other machines. A user who
-can read it has all rights; 'muster access add' invites others.
+To add a server later, pass only --join with the address of a running server. You can also pass both
+flags to all servers, as long as every address in --join is also in --peers. The servers listed in
+--peers then form the cluster, and the others join it.
 
-The flags for timeouts and limits only seed a new cluster; later, use 'muster cluster set'.`,
+All nodes must have the same secret. The first node creates it in /var/lib/muster/secret, or in
+~/.local/state/muster/secret if it does not run as root. Copy that file to the other machines. Any
+user who can read the secret has full access to the cluster. To invite other users, run
+'muster access add'.
+
+The flags for timeouts and limits only set the initial values for a new cluster. To change them
+later, use 'muster cluster set'.`,
 		Example: `  muster server
   muster server --node n1 --peers n1=127.0.0.1:7380,n2=127.0.0.1:7381,n3=127.0.0.1:7382 --data-dir /var/lib/muster/n1`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), c, cmd.ErrOrStderr()) },
 	}
-	flagdef.Text(cmd, &f.node, "node", "n1", "name of this node, as in --peers")
-	flagdef.List(cmd, &f.peers, "peers", "", "nodes that form a new cluster: n1=host:port,n2=host:port,n3=host:port (default: only this one)")
+	flagdef.Text(cmd, &f.node, "node", "n1", "name of this node, as listed in --peers")
+	flagdef.List(cmd, &f.peers, "peers", "", "nodes that form a new cluster, as n1=host:port,n2=host:port,n3=host:port (default: only this node)")
 	flagdef.List(cmd, &f.join, "join", "",
-		"addresses (host:port) of servers whose cluster this one joins, instead of forming one with --peers")
+		"addresses (host:port) of servers in an existing cluster to join, instead of forming a new cluster with --peers")
 	flagdef.DurationOrNever(cmd, &f.cleanupDeadAfter, "cleanup-dead-after", 0,
-		"silence after which a server is removed if three remain, the same on each node (default: never)")
+		"time after which an unresponsive server is removed, as long as three servers remain; use the same value on each node (default: never)")
 	flagdef.Text(cmd, &f.listen, "listen", "",
-		"address to listen on (default: this node's address in --peers, or the one that reaches --join, or "+base.DefaultServer+")")
+		"address to listen on (default: this node's address in --peers, or the local address used to reach --join, or "+base.DefaultServer+")")
 	flagdef.Text(cmd, &f.advertise, "advertise", "",
-		"address at which other nodes reach this one (default: its address in --peers, or --listen)")
-	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "directory for the log, votes and snapshots (default: NODE.muster)")
+		"address at which other nodes reach this node (default: its address in --peers, or --listen)")
+	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "directory for the Raft log, votes and snapshots (default: NODE.muster)")
 	flagdef.Choice(cmd, (*string)(&f.logStore), "log-store", string(storage.Bolt),
-		"log store: boltdb, or wal, which is faster but newer; 'muster server migrate-log' converts it")
+		"storage backend for the Raft log: boltdb, or wal, which is faster but newer; to switch, use 'muster server migrate-log'")
 	flagdef.Path(cmd, &f.tlsCert, "tls-cert", "",
-		"your own certificate for browsers and other external clients; changes are loaded within a second")
-	flagdef.Path(cmd, &f.tlsKey, "tls-key", "", "key of --tls-cert")
-	flagdef.Path(cmd, &f.clientCA, "client-ca", "", "authority of client certificates; see 'muster access add --certificate'")
+		"your own TLS certificate to present to browsers and other external clients; it is reloaded within a second when the file changes")
+	flagdef.Path(cmd, &f.tlsKey, "tls-key", "", "private key for --tls-cert")
+	flagdef.Path(cmd, &f.clientCA, "client-ca", "", "CA certificate for verifying client certificates; see 'muster access add --certificate'")
 	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
 	flagdef.Bool(cmd, &f.newSecret, "new-secret", false,
-		"accept another secret after all nodes have lost theirs; all callers must log in again")
+		"accept a new secret after all nodes have lost the old one; all clients must then log in again")
 	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", "info", logLevelUsage)
 	var profiles []string
 	for _, p := range node.Profiles {
 		profiles = append(profiles, fmt.Sprintf("%s (%s: %v)", p.Name, p.Distance, p.Timeout))
 	}
 	flagdef.Choice(cmd, &f.profile, "profile", node.Profiles[0].Name,
-		"distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
+		"network distance between the nodes, which sets the default for --election-timeout: "+strings.Join(profiles, " or "))
 	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", 0,
-		"silence of the leader before an election, the same on each node (default: that of --profile)")
+		"time without contact from the leader before an election starts; use the same value on each node (default: set by --profile)")
 	flagdef.Size(cmd, &f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes,
-		"minimum log size between snapshots, in bytes or such as 64MiB")
-	flagdef.Bool(cmd, &f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
+		"minimum growth of the log between snapshots, in bytes or with a unit, such as 64MiB")
+	flagdef.Bool(cmd, &f.awaitRestore, "await-restore", false, "in a new cluster, reject members and worlds until you run 'muster state restore'")
 	flagdef.Bool(cmd, &f.autoRepair, "auto-repair", false,
-		"set damaged files aside and get the state from the other servers, instead of exiting")
+		"move damaged files aside and fetch the state from the other servers, instead of exiting")
 	flagdef.Size(cmd, &f.minFree, "min-free", 0,
-		fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
+		fmt.Sprintf("minimum free disk space, such as 1G; below it, the leader rejects new members and worlds "+
 			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
 	f.saves.register(cmd)
 	f.mail.register(cmd)

@@ -25,11 +25,12 @@ type option struct {
 func (f *serverFlags) addConfigAndCheck(c *base.Globals, cmd *cobra.Command) {
 	cmd.Long += `
 
-Each flag can also be a variable, such as MUSTER_DATA_DIR, or a line in the YAML file of --config,
-such as "data-dir: /data". Flags override variables, and variables override the file.`
-	flagdef.Path(cmd, new(string), "config", "", "YAML file with values of these flags, by their names")
+You can also set each flag with an environment variable, such as MUSTER_DATA_DIR, or with a line in
+the YAML file specified by --config, such as "data-dir: /data". Flags override environment
+variables, and environment variables override the file.`
+	flagdef.Path(cmd, new(string), "config", "", "YAML file that maps flag names to values")
 	var check bool
-	flagdef.Bool(cmd, &check, "check", false, "report what the server would do and what is wrong, without starting it")
+	flagdef.Bool(cmd, &check, "check", false, "check the configuration and report what the server would do, without starting it")
 	serve := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		options, err := loadOptions(cmd)

@@ -24,14 +24,14 @@ type mailFlags struct {
 
 func (f *mailFlags) register(cmd *cobra.Command) {
 	flagdef.Text(cmd, &f.relay, "mail-relay", "",
-		"SMTP relay for --mail-type, the same on each node: smtp://[USER@]HOST for STARTTLS, smtps://[USER@]HOST for TLS, "+
-			"or smtp+insecure://HOST (default: no mail)")
-	flagdef.Path(cmd, &f.passwordFile, "mail-password-file", "", "file with the password of the user in --mail-relay")
-	flagdef.Path(cmd, &f.ca, "mail-ca", "", "authority of the relay's certificate (default: those of the system)")
-	flagdef.Text(cmd, &f.from, "mail-from", "", "sender of the mail, such as muster@example.org")
+		"SMTP relay that sends the email for --mail-type, as smtp://[USER@]HOST for STARTTLS, smtps://[USER@]HOST for TLS, "+
+			"or smtp+insecure://HOST; use the same value on each node (default: no email)")
+	flagdef.Path(cmd, &f.passwordFile, "mail-password-file", "", "file that contains the password for the user in --mail-relay")
+	flagdef.Path(cmd, &f.ca, "mail-ca", "", "CA certificate for verifying the relay (default: the system's CAs)")
+	flagdef.Text(cmd, &f.from, "mail-from", "", "sender address for email, such as muster@example.org")
 	flagdef.List(cmd, &f.domains, "mail-domains", "",
-		"domains to which mail may go, such as example.org,cs.example.org; the first one completes a plain user name")
-	flagdef.Uint16(cmd, &f.perHour, "mail-rate", 60, "number of messages an hour for the jobs of one owner; further ones wait")
+		"allowed recipient domains, such as example.org,cs.example.org; the first domain is appended to user names that have no domain")
+	flagdef.Uint16(cmd, &f.perHour, "mail-rate", 60, "maximum number of emails per hour for each job owner; additional emails are delayed")
 }
 
 // config checks the flags. It returns nil without a relay.

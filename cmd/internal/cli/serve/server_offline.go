@@ -20,11 +20,12 @@ func newMigrateLog(c *base.Globals) *cobra.Command {
 	var dir, to string
 	cmd := &cobra.Command{
 		Use:   "migrate-log",
-		Short: "Move the log of a stopped server to another store",
-		Long: `Move the log of a stopped server to another store, then start the server with the same --log-store.
+		Short: "Migrate a stopped server's log to a different log store",
+		Long: `Migrate a stopped server's log to a different log store. Afterwards, start the server with
+--log-store set to the new store.
 
-The nodes of a cluster may use different stores, so migrate one after the other. If the command is
-interrupted, run it again.`,
+Nodes in the same cluster can use different stores, so you can migrate them one at a time. If the
+command is interrupted, run it again.`,
 		Example: `  muster server migrate-log --data-dir /var/lib/muster/n3 --to wal`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -53,11 +54,12 @@ func newAcceptLoss(c *base.Globals) *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "accept-loss",
-		Short: "Let a stopped server vote although it may have lost its last write",
-		Long: `Let a stopped server vote although it may have lost its last write. After a torn or damaged write,
-a server withholds its vote until a leader or all other voters have answered. Use this command only
-if 'muster status' names it, and the missing server will not return. The cluster may then lose the
-last changes that this server had acknowledged.`,
+		Short: "Allow a stopped server to vote even though it may have lost its last write",
+		Long: `Allow a stopped server to vote even though it may have lost its last write.
+
+After a torn or corrupted write, a server does not vote until it has heard from a leader or from all
+other voters. Use this command only if 'muster status' suggests it and the missing server will not
+come back. The cluster may then lose the last changes that this server acknowledged.`,
 		Example: `  muster server accept-loss --data-dir /var/lib/muster/n3`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -104,13 +106,18 @@ func newRecover(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Recover a cluster from one stopped server",
-		Long: `Recover a cluster that has lost most of its servers for good. Run this on one survivor, after stopping
-it. It becomes a cluster of one with all that its log contains, and keeps a copy of the former data.
-Then start it, and add servers with --join. Programs keep running.
+		Long: `Recover a cluster that has permanently lost a majority of its servers. Stop one surviving server,
+and run this command on it. The server becomes a single-node cluster with everything in its log, and
+keeps a copy of its old data. Then start the server, and add more servers with --join. Programs keep
+running during the recovery.
 
-With --save, the data directory is not changed. The file contains all changes that are known to be
-committed. --include-uncommitted adds the last log entries, which may be acknowledged or have failed.
-It also prints where the log ends. Of several survivors, choose the highest term, then the highest entry.`,
+With --save, the command writes a state file and does not change the data directory. The file
+contains all changes that are known to be committed. --include-uncommitted adds the remaining log
+entries, which may belong to acknowledged requests or to failed ones.
+
+With --save, the command also prints the term and index of the last log entry. If several servers
+survived, choose the one with the highest term, and if the terms are equal, the one with the highest
+index.`,
 		Example: `  muster server recover --data-dir /var/lib/muster/n3
   muster server recover --data-dir /var/lib/muster/n3 --save recovered.state`,
 		Args: cobra.NoArgs,
@@ -131,7 +138,7 @@ It also prints where the log ends. Of several survivors, choose the highest term
 		},
 	}
 	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
-	flagdef.Path(cmd, &file, "save", "", "state file to write instead; - is standard output")
+	flagdef.Path(cmd, &file, "save", "", "state file to write instead of changing the data directory, or - for stdout")
 	flagdef.Bool(cmd, &uncommitted, "include-uncommitted", false, "with --save, include log entries that are not known to be committed")
 	return cmd
 }

@@ -14,9 +14,9 @@ import (
 type saveFlags struct{ saves.Schedule }
 
 func (f *saveFlags) register(cmd *cobra.Command) {
-	flagdef.DurationOrNever(cmd, &f.Every, "save-every", 0, "interval at which the leader saves the state to --save-dir (default: never)")
-	flagdef.Int(cmd, &f.Keep, "save-keep", 48, "number of scheduled saves to keep")
-	flagdef.Directory(cmd, &f.Dir, "save-dir", "", "directory for scheduled saves, best on another machine's disk")
+	flagdef.DurationOrNever(cmd, &f.Every, "save-every", 0, "interval at which the leader writes a backup to --save-dir (default: never)")
+	flagdef.Int(cmd, &f.Keep, "save-keep", 48, "number of scheduled backups to keep")
+	flagdef.Directory(cmd, &f.Dir, "save-dir", "", "directory for scheduled backups, preferably on another machine's disk")
 }
 
 func (f *saveFlags) check() error {
