@@ -117,7 +117,7 @@ func (n formerName) check(cmd *cobra.Command, args []string) error {
 	case n.advice != "":
 		return fmt.Errorf("'%v' is gone: %s", n, n.advice)
 	case n.aliasOf != "" && flags.Changed(n.aliasOf):
-		return fmt.Errorf("--%s is the former name of --%s: give only --%[2]s", n.flag, n.aliasOf)
+		return fmt.Errorf("--%s is the former name of --%s: use only --%[2]s", n.flag, n.aliasOf)
 	case n.aliasOf != "":
 		flags.Lookup(n.aliasOf).Changed = true
 	}

@@ -22,7 +22,7 @@ var commandsForSlurm = map[string]string{
 var flagsForSlurm = map[string]string{
 	"nodes": "--procs for the number of ranks, with --procs-per-host", "ntasks": "--procs", "ntasks-per-node": "--procs-per-host",
 	"gres": gpusOfRank, "gpus": gpusOfRank, "gpus-per-node": gpusOfRank, "gpus-per-task": "--gpus",
-	"cpus-per-task": "--cpus", "cpus-per-gpu": "--cpus, which counts for each rank",
+	"cpus-per-task": "--cpus", "cpus-per-gpu": "--cpus, which applies per rank",
 	"mem": memoryOfRank, "mem-per-cpu": memoryOfRank, "mem-per-gpu": memoryOfRank,
 	"exclusive": "--whole-hosts", "nodelist": "--hosts", "nodefile": "--hosts", "exclude": "--avoid-hosts",
 	"partition": "--on partition=NAME", "constraint": "--on KEY=VALUE",
@@ -33,8 +33,8 @@ var flagsForSlurm = map[string]string{
 }
 
 const (
-	gpusOfRank   = "--gpus N, which counts for each rank, and --on with a label for a type"
-	memoryOfRank = "--memory, which counts for each rank"
+	gpusOfRank   = "--gpus N, which applies per rank, and --on with a label for a type"
+	memoryOfRank = "--memory, which applies per rank"
 )
 
 // slurmFlagHint returns advice if submit or shell has failed because of an option of sbatch.
@@ -52,7 +52,7 @@ func slurmFlagHint(cmd *cobra.Command, err error) string {
 	case cmd.Name() == "shell" && slices.Contains([]string{"output", "error", "dependency"}, option.Name):
 		return "" // `muster shell` has no equivalent flag.
 	case flagsForSlurm[option.Name] != "":
-		return fmt.Sprintf("For Slurm's %s, give %s. 'muster sbatch' takes Slurm's flags and scripts as they are.\n",
+		return fmt.Sprintf("For Slurm's %s, use %s. 'muster sbatch' takes Slurm's flags and scripts as they are.\n",
 			typed, flagsForSlurm[option.Name])
 	case cmd.Flags().Lookup(option.Name) != nil: // an abbreviation of our own flag
 		return ""

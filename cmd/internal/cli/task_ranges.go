@@ -68,7 +68,7 @@ func replaceRanges(cmd *cobra.Command, args []string) ([]string, error) {
 		case err != nil:
 			return nil, err
 		default:
-			return nil, parse.Usagef("%.80q is several tasks: name one, such as %s, or the whole array as %s", arg, tasks[0], array)
+			return nil, parse.Usagef("%.80q refers to several tasks: name one, such as %s, or the whole array as %s", arg, tasks[0], array)
 		}
 	}
 	return args, nil

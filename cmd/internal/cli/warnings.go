@@ -59,7 +59,7 @@ func programWarning(program string) string {
 	if _, err := os.Stat(program); err == nil {
 		return "" // a file may have such a name
 	}
-	return fmt.Sprintf("hosts will look for a program named %.80q; no shell reads it, so %s", program, remedy)
+	return fmt.Sprintf("hosts will look for a program named %.80q; it is not run through a shell, so %s", program, remedy)
 }
 
 // offersVisibleDevices reports whether a command gives ranks the devices of CUDA_VISIBLE_DEVICES.
@@ -98,8 +98,8 @@ func warnOfGlobalFlags(c *base.Globals, cmd *cobra.Command) {
 	onlyText := serves || readsLocalLogs || runsCommands ||
 		is("host", "run", "exec", "forward", "ssh-config", "secret new", "server migrate-log", "server recover", "server accept-loss")
 	base.WarnUnused(cmd, "timeout", serves || hostsWithoutLogin, "the command runs until it is stopped")
-	base.WarnUnused(cmd, "timeout", is("bench joins", "bench reports", "bench failover"), "the benchmark's own flags set its length")
+	base.WarnUnused(cmd, "timeout", is("bench joins", "bench reports", "bench failover"), "the benchmark's own flags set its duration")
 	base.WarnUnused(cmd, "output", onlyText && c.Output == "json", "the command prints only text")
 	base.WarnUnused(cmd, "servers", is("server"), "a server finds the others with --peers or --join")
-	base.WarnUnused(cmd, "servers", is("dev"), "the command starts its own servers, from --port on")
+	base.WarnUnused(cmd, "servers", is("dev"), "the command starts its own servers, on ports starting at --port")
 }

@@ -64,7 +64,7 @@ the Unix user invalidates the identity's current token.`,
 			}
 			setsUser := req.Grant.UnixUser != "" && !req.NoUnixUser
 			if cmd.Flags().Changed("unix-user") && !setsUser {
-				return parse.Usagef("give either --unix-user with a name, or --no-unix-user")
+				return parse.Usagef("specify either --unix-user with a name, or --no-unix-user")
 			}
 			token, err := addCredential(req, lasting)
 			if err != nil {
@@ -77,7 +77,7 @@ the Unix user invalidates the identity's current token.`,
 	}
 	flagdef.Choice(cmd, &role, "role", "", "role of the identity: operator, user, reader, host or proc")
 	flagdef.Text(cmd, &req.Grant.UnixUser, "unix-user", "",
-		"Unix user that the identity's programs run as (default: unchanged, or none for a new identity)")
+		"Unix user that the identity's programs run as (default: unchanged; none for a new identity)")
 	flagdef.Bool(cmd, &req.NoUnixUser, "no-unix-user", false,
 		"remove the identity's Unix user; its existing worlds keep running as that user")
 	flagdef.Text(cmd, &req.Grant.Team, "team", "", "team that the identity belongs to (default: your team)")
@@ -101,7 +101,7 @@ func addCredential(req *musterv1.InviteRequest, lasting bool) (tlsconf.Token, er
 	var token tlsconf.Token
 	switch {
 	case req.Uses == 0, lasting && hasCertificate, isGroup && lasting, isGroup && hasCertificate:
-		return token, parse.Usagef("give only one of --lasting, --certificate and --uses, which must be at least 1")
+		return token, parse.Usagef("specify only one of --lasting, --certificate and --uses; --uses must be at least 1")
 	case lasting:
 		token = tlsconf.NewToken(tlsconf.KindIdentity, "")
 		req.TokenHash = token.Hash()
@@ -137,10 +137,13 @@ func invite(
 	hasOldRules := rulesVersion != 0 && rulesVersion < fsm.CredentialsExpireByDate
 	if req.TtlNs != 0 && hasOldRules {
 		fmt.Fprintln(cmd.ErrOrStderr(),
-			"The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
+			"The cluster uses rules version 1, so --ttl stands still while the servers are down. Upgrade the servers to fix this.")
 	}
 	if token.Kind == "" { // The identity has a certificate instead.
-		return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("Certificates for %s are %s now.", req.Certificate, req.Name) })
+		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
+			t.Line("Certificates for %s now "+
+				"authenticate as %s.", req.Certificate, req.Name)
+		})
 	}
 	token.Fingerprint = answer.GetFingerprint()
 	login := client.Login{Token: token}
@@ -155,11 +158,12 @@ func invite(
 	switch token.Kind {
 	case tlsconf.KindIdentity:
 		text = token.Text()
-		fmt.Fprintf(cmd.ErrOrStderr(), "This token of %s is shown once. Give it in MUSTER_TOKEN or MUSTER_TOKEN_FILE.\n", req.Name)
+		fmt.Fprintf(cmd.ErrOrStderr(), "The token for %s is shown only once. Pass it in MUSTER_TOKEN or MUSTER_TOKEN_FILE.\n", req.Name)
 	case tlsconf.KindGroupInvitation:
-		fmt.Fprintf(cmd.ErrOrStderr(), "Copy this invitation as a file to up to %d machines and run there, within a day: %s FILE\n", req.Uses, loginCommand)
+		fmt.Fprintf(cmd.ErrOrStderr(), "Copy this invitation to a file on up to %d machines, "+
+			"and run this on each within a day: %s FILE\n", req.Uses, loginCommand)
 	default:
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s runs this once, within a day: %s INVITATION\n", req.Name, loginCommand)
+		fmt.Fprintf(cmd.ErrOrStderr(), "Ask %s to run this once, within a day: %s INVITATION\n", req.Name, loginCommand)
 	}
 	keepPrivate(cmd.OutOrStdout())
 	return c.Printer(cmd).Value(map[string]string{"name": req.Name, "credential": text}, func(t *render.Buffer) { t.Line("%s", text) })
@@ -213,7 +217,8 @@ removed from the pool. Its jobs keep running, and the command lists the jobs tha
 				}
 				t.Line("%s revoked on %s.", subject, strings.Join(a.GetNodes(), ", "))
 				if late := a.GetUnconfirmed(); len(late) > 0 {
-					t.Line("No confirmation from %s. Such a node may serve old state to it until the node has a leader again.", strings.Join(late, ", "))
+					t.Line("No confirmation from %s. An unconfirmed node may still serve stale data to the identity until that node has a "+
+						"leader again.", strings.Join(late, ", "))
 				}
 				for _, note := range a.GetNotes() {
 					t.Line("%s", render.OneLine(note))
@@ -246,7 +251,7 @@ func printRemainingJobs(t *render.Buffer, owner string, jobs []*musterv1.JobSumm
 	}
 	t.Line("%s still has %s, with %s in use and %s: %s.", owner, render.Plural(uint32(len(jobs)), "job"),
 		render.Plural(gpus, "GPU"), render.Plural(waitingTasks, "waiting task"), strings.Join(names, ", "))
-	t.Line("They go on until 'muster cancel JOB' ends them; 'muster jobs --owner %s' lists them.", owner)
+	t.Line("They keep running until you stop them with 'muster cancel JOB'. To list them, run 'muster jobs --owner %s'.", owner)
 }
 
 func newAccessCA(c *base.Globals) *cobra.Command {
@@ -261,7 +266,7 @@ as the TLS server name.`,
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 				a, err := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
 				if a.GetAuthority() == "" {
-					return cmp.Or(err, errors.New("the cluster is open, and has no authority"))
+					return cmp.Or(err, errors.New("the cluster is open, so it has no CA certificate"))
 				}
 				return c.Printer(cmd).Message(a, func(t *render.Buffer) { t.WriteString(a.GetAuthority()) })
 			})

@@ -31,7 +31,7 @@ that directory and repeat this command.`,
 		Args:    base.ExactArgs("one node's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "" {
-				return parse.Usagef("give the node's name, such as n2")
+				return parse.Usagef("specify the node's name, such as n2")
 			}
 			req := &musterv1.RejoinNodeRequest{Node: args[0]}
 			return base.Request(c, cmd, (*client.Cluster).RejoinNode, req, func(t *render.Buffer, a *musterv1.RejoinNodeResponse) {
@@ -61,7 +61,7 @@ over, the current leader stays the leader.`,
 			if len(args) == 1 {
 				req.Node = args[0]
 				if req.Node == "" {
-					return parse.Usagef("give the node's name, such as n2, or none")
+					return parse.Usagef("specify the node's name, such as n2, or none")
 				}
 			}
 			return base.Request(c, cmd, (*client.Cluster).TransferLeader, req, func(t *render.Buffer, a *musterv1.TransferLeaderResponse) {

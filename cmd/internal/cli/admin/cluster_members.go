@@ -61,7 +61,7 @@ again.`,
 		Args:    base.ExactArgs("one node's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if successor == "" {
-				return parse.Usagef("--with is missing: give the name of the new node")
+				return parse.Usagef("--with is missing: specify the name of the new node")
 			}
 			return removeNode(c, cmd, args[0], successor)
 		},
@@ -74,7 +74,7 @@ again.`,
 func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) error {
 	return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
 		if _, err := cluster.FindLeader(requestCtx); err != nil {
-			return fmt.Errorf("%w; members change only with a majority, so start more servers, or see 'muster server recover --help'", err)
+			return fmt.Errorf("%w; membership changes require a majority, so start more servers, or see 'muster server recover --help'", err)
 		}
 		status, err := cluster.Status(requestCtx, &musterv1.StatusRequest{Local: true})
 		if err != nil {
@@ -84,7 +84,7 @@ func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) err
 			return slices.IndexFunc(status.Members, func(m *musterv1.ClusterMember) bool { return m.GetName() == name })
 		}
 		if memberIndex(name) < 0 {
-			return fmt.Errorf("node %q is no member: see 'muster cluster members'", name)
+			return fmt.Errorf("node %q is not a cluster member; see 'muster cluster members'", name)
 		}
 		if successor != "" && memberIndex(successor) < 0 {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Waiting for node %s: start it with 'muster server --node %s --join %s'.\n",

@@ -174,7 +174,7 @@ func (c *upgradeCheck) write(t *render.Buffer) {
 	if !c.Ready {
 		return
 	}
-	t.Line("\nThe rules are at version %d. A server can go back to any binary that supports them.", c.Rules)
+	t.Line("\nThe rules are at version %d. You can downgrade a server to any binary that supports them.", c.Rules)
 	if c.CommonRules > c.Rules {
 		t.Line("Version %d begins with the next leader change, and then older binaries are refused: 'muster cluster transfer-leader'.", c.CommonRules)
 	}

@@ -143,7 +143,7 @@ func expandHosts(list string) (hosts []string, _ error) {
 	}
 	all, err := input.Hosts(list)
 	if err != nil {
-		return nil, parse.Usagef("the list of hosts: %w", err)
+		return nil, parse.Usagef("invalid host list: %w", err)
 	}
 	if len(all) == 0 {
 		return nil, parse.Usagef("the list of hosts is empty: give names, such as 'gpu[1-6]'")
@@ -187,7 +187,7 @@ func (f *scheduleFlags) send(ctx context.Context, timeout time.Duration, cluster
 		answer, err := cluster.ScheduleHost(requestCtx, req)
 		cancel()
 		if err != nil && i > 0 {
-			err = fmt.Errorf("host %s: %w; the hosts before it in the list were changed", host, err)
+			err = fmt.Errorf("host %s: %w; the earlier hosts in the list were already changed", host, err)
 		}
 		if err != nil {
 			return nil, err
@@ -296,7 +296,7 @@ func waitDrained(ctx context.Context, cluster *client.Cluster, host string, oper
 func checkDrained(ctx context.Context, cluster *client.Cluster, hosts *musterv1.HostsResponse, operation uint64, warnings io.Writer) error {
 	for _, h := range hosts.GetHosts() {
 		if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED || h.GetHealth() == musterv1.Health_HEALTH_CONNECTION_FAILURE {
-			parse.Warn(warnings, "host "+h.GetName()+" is lost: if it is only cut off, its programs run until it returns")
+			parse.Warn(warnings, "host "+h.GetName()+" is lost: if it is only disconnected, its programs keep running until it reconnects")
 			return nil
 		}
 	}

@@ -47,7 +47,7 @@ With --backfill, the host still starts jobs whose time limit and grace period en
 			return parse.Usagef("--by %v: give 0 to a year", by)
 		}
 		if req.Backfill && by == 0 {
-			return parse.Usagef("--backfill needs a deadline: add --by, such as --by 48h")
+			return parse.Usagef("--backfill requires a deadline: add --by, such as --by 48h")
 		}
 		if stateDir != "" {
 			c.Access = AgentAccess(stateDir, c.Access.Insecure)
@@ -76,7 +76,7 @@ func ownHost(c *base.Globals, cmd *cobra.Command) (name string, err error) {
 			return err
 		}
 		if len(answer.GetHosts()) != 1 {
-			return fmt.Errorf("its credential lists %d hosts; name the host", len(answer.GetHosts()))
+			return fmt.Errorf("its credential has access to %d hosts; specify the host", len(answer.GetHosts()))
 		}
 		name = answer.Hosts[0].GetName()
 		return nil
@@ -89,11 +89,11 @@ func describePlannedDrain(req *musterv1.ScheduleHostRequest, host string, answer
 	plan, left := answer.GetScheduling(), time.Duration(answer.GetDrainInNs())
 	switch {
 	case plan.GetDrainByNs() == 0:
-		return fmt.Sprintf("Host %s is draining already.", host)
+		return fmt.Sprintf("Host %s is already draining.", host)
 	case plan.GetBackfill():
 		return fmt.Sprintf("Host %s takes only jobs that end before its drain, which begins in %v.", host, left)
 	case req.Backfill:
-		return fmt.Sprintf("Host %s was cordoned and stays so, without backfill. Its drain begins in %v.", host, left)
+		return fmt.Sprintf("Host %s was already cordoned and stays cordoned, without backfill. Its drain starts in %v.", host, left)
 	}
 	return fmt.Sprintf("Host %s is cordoned, and its drain begins in %v.", host, left)
 }

@@ -33,7 +33,7 @@ only with --ready, because that also happens when the other servers are down.`,
 			address := cmp.Or(cmp.Or(args...), base.DefaultServer) // args has at most one element.
 			path := "/healthz"
 			if _, _, err := net.SplitHostPort(address); err != nil || cmd.Flags().Changed("servers") {
-				return parse.Usagef("give the host:port of one server as the argument")
+				return parse.Usagef("specify the host:port of one server as the argument")
 			}
 			if ready {
 				path = "/readyz"

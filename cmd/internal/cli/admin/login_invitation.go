@@ -20,7 +20,7 @@ func readInvitation(ctx context.Context, arg string, stdin io.Reader) (client.Lo
 	invitation, err := client.ParseLogin(arg)
 	if invitation.Token.Kind == tlsconf.KindGroupInvitation {
 		return invitation, parse.Usagef("other users can read the arguments of a process: " +
-			"give an invitation for many uses as a file, or with - on the standard input")
+			"pass a multi-use invitation in a file, or on stdin with -")
 	}
 	if err != nil { // The argument is no invitation, so it names a file or is "-".
 		invitation, err = awaitInvitation(ctx, arg, stdin)
@@ -29,7 +29,7 @@ func readInvitation(ctx context.Context, arg string, stdin io.Reader) (client.Lo
 		}
 	}
 	if !invitation.Token.IsInvitation() {
-		return invitation, errors.New("this is a token, not an invitation; give it in MUSTER_TOKEN or MUSTER_TOKEN_FILE")
+		return invitation, errors.New("this is a token, not an invitation; pass it in MUSTER_TOKEN or MUSTER_TOKEN_FILE")
 	}
 	return invitation, nil
 }

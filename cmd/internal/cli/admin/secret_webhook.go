@@ -30,16 +30,17 @@ runs the job. The command does not contact any server.`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "" || fsm.ValidateReceiver(args[0]) != nil {
-				return parse.Usagef("%.80q: give the URL as in --notify, with http:// or https://", args[0])
+				return parse.Usagef("%.80q: specify the URL as in --notify, with http:// or https://", args[0])
 			}
 			secret, err := lastSecret(c.Access.SecretFile)
 			if err != nil {
-				return fmt.Errorf("no secret: %w; give the cluster's with --secret-file; "+
-					"for 'muster run', set MUSTER_SECRET to an output of 'muster secret new'", err)
+				return fmt.Errorf("no secret: %w; pass the cluster's secret with --secret-file; "+
+					"for 'muster run', set MUSTER_SECRET to the output of 'muster secret new'", err)
 			}
 			key := webhook.KeyText(secret.WebhookKey(team, args[0]))
 			keepPrivate(cmd.OutOrStdout())
-			fmt.Fprintf(cmd.ErrOrStderr(), "muster: this key belongs to the secret %v; 'muster status' shows that of a cluster\n", secret)
+			fmt.Fprintf(cmd.ErrOrStderr(), "muster: this key belongs to the secret %v; "+
+				"'muster status' shows which secret a cluster uses\n", secret)
 			return c.Printer(cmd).Value(map[string]string{"key": key}, func(t *render.Buffer) { t.Line("%s", key) })
 		},
 	}

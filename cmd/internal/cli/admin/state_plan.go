@@ -48,7 +48,7 @@ func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, 
 	// Core.Generation is 0 until the cluster creates its first world.
 	needsAdopt := file.Header.GetClusterId() != live.Header.GetClusterId() && live.Core.Generation > 0
 	if err == nil && needsAdopt && !adopt {
-		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them",
+		return fmt.Errorf("the file is from cluster %s, and worlds have already been created in this cluster; add --adopt to replace them",
 			render.OneLine(file.Header.ClusterId))
 	}
 	return err
@@ -84,7 +84,8 @@ func confirmRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt boo
 		canSeek = err == nil
 	}
 	if !canSeek || !terminal.IsTerminal(cmd.InOrStdin()) {
-		return parse.Usagef("cannot ask for confirmation: that needs a terminal and a regular file; review the changes with --plan, then add --yes")
+		return parse.Usagef("cannot ask for confirmation: this requires a terminal and a regular file; " +
+			"review the changes with --plan, then add --yes")
 	}
 	if err := planRestore(c, cmd, in, adopt, render.Printer{Out: cmd.ErrOrStderr()}); err != nil {
 		return err

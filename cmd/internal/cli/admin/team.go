@@ -26,7 +26,7 @@ func NewTeam(c *base.Globals) *cobra.Command {
 // oneTeam accepts a single name of a team. The cluster checks its form.
 func oneTeam(cmd *cobra.Command, args []string) error {
 	if len(args) == 1 && args[0] == "" {
-		return parse.Usagef("give the name of a team: jobs without one have no limits")
+		return parse.Usagef("specify a team name; jobs without a team have no limits")
 	}
 	return base.ExactArgs("one team")(cmd, args)
 }
@@ -159,7 +159,7 @@ func isNewTeam(ctx context.Context, cluster *client.Cluster, known *musterv1.Tea
 func excessWarning(team *musterv1.TeamView, held uint32, noun string, limits ...parse.Amount) string {
 	for _, limit := range limits {
 		if limit.Value != nil && held > *limit.Value {
-			return fmt.Sprintf("team %s holds %s, more than its new limit of %d; its running jobs go on",
+			return fmt.Sprintf("team %s holds %s, more than its new limit of %d; its running jobs are not stopped",
 				render.OneLine(team.GetTeam()), render.Plural(held, noun), *limit.Value)
 		}
 	}

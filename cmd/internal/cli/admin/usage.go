@@ -46,7 +46,7 @@ Use -o csv to import the table into a spreadsheet. -o json also includes the usa
 				}
 				// Either the totals or the days may be truncated, and only JSON shows the days.
 				if answer.GetTruncated() && (c.Output == "json" || len(answer.GetTotals()) >= fsm.MaxUsageTotals) {
-					parse.Warn(cmd.ErrOrStderr(), "the answer is incomplete, since it has too many rows; give --team, or a shorter --since")
+					parse.Warn(cmd.ErrOrStderr(), "the result is incomplete because it has too many rows; use --team, or a shorter --since")
 				}
 				if c.Output == "csv" {
 					return render.UsageCSV(cmd.OutOrStdout(), answer)
@@ -80,7 +80,7 @@ func setPeriod(req *musterv1.UsageRequest, since, until string, now time.Time) (
 		req.SinceUnixMs = max(end.Add(-length).UnixMilli(), 0)
 	}
 	if req.UntilUnixMs <= req.SinceUnixMs {
-		return parse.Usagef("--until %q: give a day after --since, since the period ends when that day begins", until)
+		return parse.Usagef("--until %q: specify a day after --since; the period does not include the day of --until", until)
 	}
 	return nil
 }

@@ -78,13 +78,14 @@ func watchOutage(ctx context.Context, tell func(string)) (endWait func()) {
 	timer := time.AfterFunc(quietOutage, func() {
 		defer close(told)
 		terminal.SuspendRaw()
-		tell("waiting for the servers; the job goes on if they are down, but ends after a minute if only this machine is cut off")
+		tell("waiting for the servers; the job keeps running if they are down, " +
+			"but is stopped after a minute if only this machine is disconnected")
 	})
 	return sync.OnceFunc(func() {
 		wasQuiet := timer.Stop()
 		if !wasQuiet && ctx.Err() == nil {
 			<-told
-			tell("the servers answer again")
+			tell("the servers are responding again")
 			terminal.ResumeRaw()
 		}
 	})

@@ -24,7 +24,7 @@ func (f *OwnerFlags) Register(cmd *cobra.Command) {
 
 func (f *OwnerFlags) Check() error {
 	if f.mine && f.owner != "" {
-		return parse.Usagef("give only one of --mine and --owner")
+		return parse.Usagef("specify only one of --mine and --owner")
 	}
 	return nil
 }

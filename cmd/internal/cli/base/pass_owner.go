@@ -145,7 +145,7 @@ func (c *Globals) warnIfNotOwner(cluster *client.Cluster) {
 	}
 	if job, err := viewWorld(ctx, cluster, world); err == nil && !isOwner(me, job) {
 		parse.Warn(c.root.ErrOrStderr(), fmt.Sprintf(
-			"this acts as %s, who does not own the job %s in which it runs; set MUSTER_TOKEN_FILE to a file with your own login",
+			"this command acts as %s, who does not own the job %s in which it runs; set MUSTER_TOKEN_FILE to a file with your own login",
 			me.GetOwner(), world))
 	}
 }

@@ -14,7 +14,8 @@ import (
 // Procs on lost hosts cause only a warning, since waiting longer would not help.
 func CheckConfirmed(stop *musterv1.ViewStopResponse, warnings io.Writer) error {
 	if lost := procsWith(stop, fsm.OutcomeHostGone); lost != "" {
-		parse.Warn(warnings, "the end of "+lost+" is not confirmed: on a host that is only cut off, programs run until it returns")
+		parse.Warn(warnings, "the end of "+lost+" is not confirmed: if a host is only disconnected, "+
+			"its programs keep running until it reconnects")
 	}
 	if silent := procsWith(stop, fsm.OutcomeNoAnswer); silent != "" {
 		return TimeoutError("the stop has timed out: " + silent + " did not answer and may still run; look at the machines in 'muster ps'")

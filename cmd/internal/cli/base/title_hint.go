@@ -58,5 +58,5 @@ func (c *Globals) withTitleHint(cmd *cobra.Command, cluster *client.Cluster, err
 		return err
 	}
 	latest := slices.MaxFunc(list.Jobs, func(a, b *musterv1.JobSummary) int { return cmp.Compare(a.Generation, b.Generation) })
-	return fmt.Errorf("%w; for your latest batch job with the --job-name %s, give its id %d", err, title, latest.Generation)
+	return fmt.Errorf("%w; for your latest batch job with --job-name %s, use its id %d", err, title, latest.Generation)
 }

@@ -34,7 +34,8 @@ join a new world, which is removed afterwards.`,
 			perMessage, _ := cmd.Flags().GetInt("per-message") // cli/renamed.go defines this hidden flag.
 			perMessage = cmp.Or(perMessage, procs)
 			if perMessage < 0 || (procs-1)/perMessage >= maxReportMessages {
-				return parse.Usagef("--per-message %d: give 0 for all, or enough for %d procs in %d messages", perMessage, procs, maxReportMessages)
+				return parse.Usagef("--per-message %d: give 0 for all, "+
+					"or enough to fit %d procs in %d messages", perMessage, procs, maxReportMessages)
 			}
 			return benchCluster(c, cmd, callers, "reports", members.Reports(procs, perMessage))
 		},

@@ -102,7 +102,7 @@ func (r *report) writeProfile(ctx context.Context, w io.Writer) error {
 		return cmp.Or(statusErr, err)
 	}
 	if len(servers) != 1 {
-		return cmp.Or(statusErr, parse.Usagef("cannot choose a server: there is no leader; give --node"))
+		return cmp.Or(statusErr, parse.Usagef("cannot choose a server: there is no leader; specify --node"))
 	}
 	r.say("Taking the %s profile of %s.", r.profile, servers[0].Name)
 	i := slices.IndexFunc(parts, func(p part) bool { return p.file == r.profile+".pprof" })

@@ -24,7 +24,7 @@ const (
 
 var (
 	errSilent    = errors.New("the server does not answer")
-	errBusy      = errors.New("the server is busy with other such requests; try again later")
+	errBusy      = errors.New("the server is busy with other diagnostic requests; try again later")
 	errNotServed = errors.New("logs and profiles need a secured cluster and a server of v1.5.0 or later")
 )
 

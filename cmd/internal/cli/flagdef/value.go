@@ -50,7 +50,7 @@ func (v *value) Set(text string) error {
 	}
 	v.warnOnce(warning)
 	if v.warnsOfSecond && v.flag.Changed && clean != v.String() {
-		v.warnOnce(fmt.Sprintf("--%s is given twice, and only the last one counts; give one list with commas", v.flag.Name))
+		v.warnOnce(fmt.Sprintf("--%s is given twice, and only the last one counts; use one comma-separated list", v.flag.Name))
 	}
 	return v.Value.Set(clean)
 }

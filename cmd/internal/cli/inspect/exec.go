@@ -94,9 +94,9 @@ func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 	case err != nil:
 		return err
 	case req.All && rank != nil:
-		return parse.Usagef("--all is for all ranks: give only the job %s", world)
+		return parse.Usagef("--all selects all ranks; specify only the job %s", world)
 	case req.All && (f.tty || asksForStdin):
-		return parse.Usagef("--all gives the commands no input: omit --tty and --stdin, or name one rank")
+		return parse.Usagef("--all does not forward stdin; omit --tty and --stdin, or specify one rank")
 	case len(args) == 1 && !f.tty:
 		return parse.Usagef("give a program after --, or -t for a shell")
 	case len(args) > 1 && args[1] == "":
@@ -104,7 +104,7 @@ func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 	case req.Parallel == 0 || req.Parallel > client.MaxExecParallel:
 		return parse.Usagef("--parallel %d: give 1 to %d", req.Parallel, client.MaxExecParallel)
 	}
-	base.WarnUnused(cmd, "parallel", !req.All, "without --all there is one command")
+	base.WarnUnused(cmd, "parallel", !req.All, "without --all, only one command runs")
 	req.World = world
 	if rank != nil {
 		req.Rank = *rank
@@ -175,7 +175,8 @@ func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *cli
 	}
 	if !f.tty && !terminal.IsTerminal(out) && terminal.IsTerminal(errs) { // Warn only a person, not a script.
 		out = watchWrites(out, func() {
-			fmt.Fprintln(errs, "muster: the output has not been read for a minute, which holds the command up: read on, or end its reader")
+			fmt.Fprintln(errs, "muster: the output has not been read for a minute, so the command is blocked; "+
+				"continue reading, or close the program that reads it")
 		})
 	}
 	done := make(chan error, 1)

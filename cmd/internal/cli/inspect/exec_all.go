@@ -82,7 +82,7 @@ func (o *execOutcomes) add(rank uint32, exit *musterv1.ExecExit) {
 // Its exit code is that of the lowest rank that failed.
 func (o *execOutcomes) err() error {
 	if o.ranks == 0 {
-		return errors.New("exec: no rank runs now")
+		return errors.New("exec: no rank is running")
 	}
 	if len(o.failed) == 0 {
 		return nil
@@ -100,7 +100,7 @@ func (o *execOutcomes) err() error {
 		}
 		ranksByReason[reason] = append(ranksByReason[reason], rank)
 	}
-	lines := []string{fmt.Sprintf("exec: the command failed beside %d of %s", len(failed), render.Plural(o.ranks, "rank"))}
+	lines := []string{fmt.Sprintf("exec: the command failed on %d of %s", len(failed), render.Plural(o.ranks, "rank"))}
 	for _, reason := range reasons[:min(len(reasons), maxExecFailures)] {
 		subject := "rank"
 		if len(ranksByReason[reason]) > 1 {

@@ -85,7 +85,7 @@ func parsePorts(arg string) (local, remote uint16, _ error) {
 	from, badFrom := strconv.ParseUint(localText, 10, 16)
 	to, badTo := strconv.ParseUint(remoteText, 10, 16)
 	if badFrom != nil || badTo != nil || to == 0 {
-		return 0, 0, parse.Usagef("%.80q is no port: give 1 to 65535, or LOCAL:PORT such as 8000:6006", arg)
+		return 0, 0, parse.Usagef("%.80q is not a valid port: give 1 to 65535, or LOCAL:PORT such as 8000:6006", arg)
 	}
 	return uint16(from), uint16(to), nil
 }
@@ -160,7 +160,7 @@ func (f *forward) run(ctx context.Context) error {
 			return nil
 		}
 		if ctx.Err() == nil {
-			f.report("the forward waits: %s", withoutExecPrefix(err))
+			f.report("waiting to forward: %s", withoutExecPrefix(err))
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (f *forward) accept(ctx context.Context) {
 	}
 }
 
-var errServerFailed = errors.New("the SSH server beside the rank has failed")
+var errServerFailed = errors.New("the rank's SSH server has failed")
 
 // serve forwards connections until the SSH server beside the rank ends, and returns the reason.
 func (f *forward) serve(ctx context.Context) error {
@@ -251,7 +251,7 @@ func (f *forward) serve(ctx context.Context) error {
 func (f *forward) carry(server *ssh.Client, local net.Conn) {
 	defer local.Close()
 	reportStall := func() {
-		f.report("the client at %s has not read for a minute, which holds its connection up: resume or close it", local.RemoteAddr())
+		f.report("the client at %s has not read for a minute, so its connection is blocked; resume or close it", local.RemoteAddr())
 	}
 	err := sshd.Forward(server, watchedConn{local, watchWrites(local, reportStall)}, f.port)
 	if refusal, ok := errors.AsType[*ssh.OpenChannelError](err); ok {

@@ -58,7 +58,7 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 	case selectsRun && !lookup.HasOneWorld(job):
 		return lookup.SeveralWorlds(job)
 	case req.AroundFailure && job.GetFailedWorld() == "":
-		return fmt.Errorf("no failure of a task or replica of job %s is known: see 'muster explain %[1]s'", job.GetJob())
+		return fmt.Errorf("no task or replica of job %s is known to have failed; see 'muster explain %[1]s'", job.GetJob())
 	case req.AroundFailure:
 		req.World, req.Generation = job.GetFailedWorld(), 0
 		fmt.Fprintln(cmd.ErrOrStderr(), "muster: the first cause is in", render.OneLine(req.World))

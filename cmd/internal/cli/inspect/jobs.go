@@ -116,7 +116,7 @@ func (f *jobsFlags) parse(c *base.Globals) error {
 		return parse.Usagef("--since %q: %w", f.since, err)
 	}
 	if f.watch && c.Output == "csv" {
-		return parse.Usagef("--watch prints many lists, and CSV holds one: omit --watch, or give -o json")
+		return parse.Usagef("--watch cannot be combined with CSV output; omit --watch, or use -o json")
 	}
 	req.Mine = !f.all && req.Owner == "" && req.Team == ""
 	req.EndedWithinNs = int64(period)
@@ -134,9 +134,9 @@ func (f *jobsFlags) table(answer *musterv1.ListJobsResponse) string {
 	case len(answer.GetJobs()) > 0:
 		render.Summaries(t, answer, !f.request.Mine)
 	case f.request.Mine:
-		t.Line("No jobs of yours to list. --since adds older ones, and --all those of others.")
+		t.Line("No jobs of yours to list. Use --since to include older jobs, or --all for other users' jobs.")
 	default:
-		t.Line("No jobs to list. --since adds older ones.")
+		t.Line("No jobs to list. Use --since to include older jobs.")
 	}
 	return t.String()
 }

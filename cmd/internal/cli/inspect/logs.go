@@ -86,7 +86,7 @@ func (f *logsFlags) run(c *base.Globals, cmd *cobra.Command, target string) (err
 	if f.at != "" {
 		at, err := time.Parse(time.RFC3339, f.at)
 		if err != nil {
-			return parse.Usagef("--at %q is no time: write it as 2026-03-01T04:12:30Z", f.at)
+			return parse.Usagef("--at %q is not a valid time; use the form 2026-03-01T04:12:30Z", f.at)
 		}
 		req.AtUnixMs = at.UnixMilli()
 	}
@@ -99,7 +99,7 @@ func (f *logsFlags) run(c *base.Globals, cmd *cobra.Command, target string) (err
 	selectsLines := f.follow || f.lastLines >= 0
 	switch {
 	case isLocal && needsCluster:
-		return parse.Usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
+		return parse.Usagef("--attempt, --at and --around-failure require the cluster: omit --state-dir and --log-dir")
 	case req.AroundFailure && selectsLines:
 		return parse.Usagef("--around-failure selects the lines itself: omit --follow and --lines")
 	case isLocal && lookup.IsNumber(req.World):

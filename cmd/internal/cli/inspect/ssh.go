@@ -125,7 +125,7 @@ func proxySSH(c *base.Globals, cmd *cobra.Command, host string) (began bool, err
 	target := strings.Replace(strings.TrimSuffix(host, ".muster"), ".", "/", 1) // train.3.muster is train/3.
 	start, err := sshStart(target)
 	if err != nil {
-		return false, fmt.Errorf("the host %.80q names no job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", host)
+		return false, fmt.Errorf("the host %.80q does not name a job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", host)
 	}
 	err = c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
 		running, err := beginSSH(requestCtx, cluster, start)

@@ -120,7 +120,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 		"The console is at %s\n",
 		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.Addresses, ","), console)
 	if len(hardware.Devices()) > 0 {
-		fmt.Fprintln(out, "Give --gpus to each world that needs GPUs.")
+		fmt.Fprintln(out, "Pass --gpus to each world that needs GPUs.")
 	}
 	return host.Run(ctx, daemon.SecondInterrupt())
 }

@@ -21,7 +21,7 @@ func (f *agentFlags) registerGPUs(cmd *cobra.Command) {
 
 func (f *agentFlags) gpuOptions() (gpu.Options, error) {
 	if f.gpus.Poll != 0 && f.gpus.Poll < leastInterval {
-		return f.gpus, parse.Usagef("--gpu-poll %v: give at least %v, or 0 for no readings", f.gpus.Poll, leastInterval)
+		return f.gpus, parse.Usagef("--gpu-poll %v: give at least %v, or 0 to disable polling", f.gpus.Poll, leastInterval)
 	}
 	if path := f.gpus.KernelLog; path != "" {
 		if err := gpu.CheckLog(path); err != nil {

@@ -69,13 +69,13 @@ immediately.`,
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.slots == 0 && cmd.Flags().Changed("slots") {
-				return parse.Usagef("--slots 0: give at least 1; 'muster cordon' keeps new ranks from a host")
+				return parse.Usagef("--slots 0: give at least 1; to stop scheduling on a host, use 'muster cordon'")
 			}
 			if f.cpus == 0 && cmd.Flags().Changed("cpus") {
-				return parse.Usagef("--cpus 0: give more, or omit the flag to offer the processors of this machine")
+				return parse.Usagef("--cpus 0: give more than 0, or omit the flag to offer this machine's CPUs")
 			}
 			if f.memory == 0 && cmd.Flags().Changed("memory") {
-				return parse.Usagef("--memory 0: give more, or omit the flag to offer the memory of this machine")
+				return parse.Usagef("--memory 0: give more than 0, or omit the flag to offer this machine's memory")
 			}
 			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},

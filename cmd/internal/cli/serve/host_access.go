@@ -43,7 +43,7 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 	case !hasToken && f.login == "":
 		return f.usersClient(c, hasRanks)
 	case !hasToken:
-		waiting := time.AfterFunc(c.Timeout, func() { fmt.Fprintln(log, "muster: not logged in yet, since no leader answers; retrying") })
+		waiting := time.AfterFunc(c.Timeout, func() { fmt.Fprintln(log, "muster: not logged in yet, because no leader is responding; retrying") })
 		defer waiting.Stop()
 		if _, err := admin.LogIn(ctx, c, f.login, in, machine, own.TokenFile); err != nil {
 			return nil, err
@@ -76,7 +76,7 @@ func (f *hostFlags) usersClient(c *base.Globals, hasRanks bool) (*client.Client,
 	muster, err := c.NewClient(cfg)
 	isRecorded := cfg.SecretFile != c.Access.SecretFile
 	if err != nil && isRecorded {
-		return nil, fmt.Errorf("%w; %s names the secret of the running ranks; if it is wrong, give --secret-file", err, recordFile)
+		return nil, fmt.Errorf("%w; %s records which secret the running ranks use; if it is wrong, pass --secret-file", err, recordFile)
 	}
 	if err == nil && !hasRanks {
 		_ = atomicfile.Write(recordFile, []byte(muster.SecretFile())) // An agent with a full disk starts no ranks.
@@ -107,8 +107,8 @@ func (f *hostFlags) isolatePrograms(c *base.Globals, cfg *agent.Config) (err err
 		}
 	}
 	if where := exposedSecret(c, cfg); where != "" && slices.ContainsFunc(cfg.Client.Servers(), isRemote) {
-		err := fmt.Errorf("programs could read the cluster's secret in %s; "+
-			"as root, give a --user who cannot, or else run the agent with --login as such a user", where)
+		err := fmt.Errorf("programs could read the cluster's secret in %s; run the agent as root with a --user who cannot read it, "+
+			"or run it as such a user with --login", where)
 		if !cfg.State.HasRanks() {
 			return err
 		}
@@ -165,7 +165,7 @@ func lookUpUser(name string) (*machine.User, error) {
 	for _, text := range numbers {
 		n, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {
-			return nil, parse.Usagef("--user %s: give a name of /etc/passwd, or numbers as UID:GID,GID…", name)
+			return nil, parse.Usagef("--user %s: specify a user name from /etc/passwd, or numeric IDs as UID:GID,GID…", name)
 		}
 		ids = append(ids, uint32(n))
 	}

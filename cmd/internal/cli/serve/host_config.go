@@ -97,7 +97,7 @@ func (f *hostFlags) checkWorlds() error {
 		}
 	}
 	if f.stay && !f.isReserved() {
-		return parse.Usagef("--stay is for a host with --world; without it a host always stays")
+		return parse.Usagef("--stay is for a host with --world; without --world, the agent always keeps running")
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (f *hostFlags) checkDevices(devices []string, log hclog.Logger) error {
 	list := strings.Join(devices, ",")
 	checked, err := hardware.CheckDevices(devices)
 	if err != nil {
-		return parse.Usagef("cannot offer the devices %s: %v; name others with --devices", list, err)
+		return parse.Usagef("cannot offer the devices %s: %v; select other devices with --devices", list, err)
 	}
 	if !checked && f.check == "" {
 		log.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", list)

@@ -12,7 +12,7 @@ import (
 )
 
 func TestHost_DamagedCredentialNamesItsRemedy(t *testing.T) {
-	for file, remedy := range map[string]string{"token": "--login INVITATION", "secret-path": "give --secret-file"} {
+	for file, remedy := range map[string]string{"token": "--login INVITATION", "secret-path": "pass --secret-file"} {
 		f := &hostFlags{stateDir: t.TempDir()}
 		require.NoError(t, os.WriteFile(filepath.Join(f.stateDir, file), make([]byte, 40), 0o600))
 		_, err := f.client(t.Context(), &base.Globals{}, true, nil, io.Discard)

@@ -41,10 +41,10 @@ func (f *confinementFlags) confinement() (agent.Confinement, error) {
 		}, specflags.CheckMaxProcesses(f.processes)
 	case "off":
 		if f.fenceGPUs {
-			return agent.Confinement{}, parse.Usagef("--fence-gpus needs control groups: omit it, or --cgroups off")
+			return agent.Confinement{}, parse.Usagef("--fence-gpus requires cgroups; remove either this flag or --cgroups off")
 		}
 		if f.processes != 0 {
-			return agent.Confinement{}, parse.Usagef("--max-processes needs control groups: omit it, or --cgroups off")
+			return agent.Confinement{}, parse.Usagef("--max-processes requires cgroups; remove either this flag or --cgroups off")
 		}
 		return agent.Confinement{Why: "its agent has --cgroups off"}, nil
 	}

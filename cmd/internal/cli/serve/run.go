@@ -163,9 +163,9 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	case uint64(f.perNode)*uint64(f.nodes.Max) > maxRanks:
 		return nil, parse.Usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes.Max, maxRanks)
 	case f.nodes.Max > 1 && f.world == "" && !ownCluster:
-		return nil, parse.Usagef("--nnodes %v needs --world: the same name on all machines, such as \"job-$SLURM_JOB_ID\"", &f.nodes)
+		return nil, parse.Usagef("--nnodes %v requires --world; use the same name on all machines, such as \"job-$SLURM_JOB_ID\"", &f.nodes)
 	case f.nodes.Max > 1 && ownCluster && f.heads == "":
-		return nil, parse.Usagef("--nnodes %v needs --head with the names of up to three of the machines, "+
+		return nil, parse.Usagef("--nnodes %v requires --head with the names of up to three of the machines, "+
 			"or --servers with a cluster that all can reach", &f.nodes)
 	case f.world == "":
 		f.world = launch.DefaultWorld(f.heads)
@@ -280,7 +280,8 @@ func (f *runFlags) output(cmd *cobra.Command, sharesOutput bool) (_ *terminal.Ou
 // findNodes takes the defaults of --nnodes, --world and --head from the Slurm job, if there is one.
 func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
 	if !ownCluster && f.heads != "" {
-		return parse.Usagef("--head makes a cluster for this job, and --servers or MUSTER_SERVERS names another one: give one of them")
+		return parse.Usagef("--head creates a cluster for this job, but --servers or MUSTER_SERVERS selects another cluster; " +
+			"use only one of them")
 	}
 	f.slurm, err = slurm.Environment()
 	if err != nil {
@@ -298,7 +299,7 @@ func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
 		return nil
 	}
 	if f.slurm.Later { // srun has started another task on this node.
-		return parse.Usagef("this process is surplus: each node runs this command once, as with 'srun --ntasks-per-node 1'")
+		return parse.Usagef("another task on this node already runs this command; run it once per node, as with 'srun --ntasks-per-node 1'")
 	}
 	if ownCluster {
 		f.heads = cmp.Or(f.heads, strings.Join(f.slurm.Nodes, ","))
@@ -316,7 +317,8 @@ func (f *runFlags) warnOfFlags(cmd *cobra.Command, spec *musterv1.WorldSpec, own
 	}
 	warnOfLimit := func(flag string, given bool) {
 		if given {
-			parse.Warn(cmd.ErrOrStderr(), flag+" is not enforced: 'muster run' leaves limits to Slurm, or whatever has started it")
+			parse.Warn(cmd.ErrOrStderr(), flag+" is not enforced: 'muster run' leaves resource limits to Slurm, "+
+				"or to the program that started it")
 		}
 	}
 	warnOfLimit("--memory", spec.GetResources().GetMemoryBytes() > 0)

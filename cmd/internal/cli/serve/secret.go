@@ -38,12 +38,13 @@ func nodeKeys(c *base.Globals, id storage.Identity, dataDir string, log hclog.Lo
 		err = createSecret(keys, log)
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("no secret: %w; give the file and its directory to the server's user with chown", err)
+		return nil, fmt.Errorf("no secret: %w; use chown to make the server's user the owner of the file and its directory", err)
 	}
 	_, isUnreadable := errors.AsType[*fs.PathError](err)
 	isEmpty := err == nil && keys.Current() == nil
 	if isUnreadable || isEmpty {
-		return nil, fmt.Errorf("no secret: %w; copy it from another node or run 'muster secret new', and give it with --secret-file or MUSTER_SECRET",
+		return nil, fmt.Errorf("no secret: %w; copy it from another node or run 'muster secret new', "+
+			"and pass it with --secret-file or MUSTER_SECRET",
 			cmp.Or(err, errors.New("there is no home directory")))
 	}
 	return keys, err

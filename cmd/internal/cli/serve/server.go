@@ -123,7 +123,7 @@ func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.
 		return cfg, err
 	}
 	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {
-		return cfg, parse.Usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
+		return cfg, parse.Usagef("--cleanup-dead-after %v: specify at least 1m, and more time than a reboot takes", f.cleanupDeadAfter)
 	}
 	certificates, err := f.loadCertificates()
 	if err != nil {
@@ -194,7 +194,7 @@ func (f *serverFlags) loadCertificates() (*tlsconf.Own, error) {
 func checkJoinSecret(c *base.Globals, dataDir string) error {
 	keys, _, err := findNodeKeys(c, dataDir)
 	if err == nil && !c.Access.Insecure && errors.Is(keys.Reload(), fs.ErrNotExist) {
-		return fmt.Errorf("--join needs the cluster's secret: copy it from a server to %s, or give --secret-file", keys.Path())
+		return fmt.Errorf("--join requires the cluster's secret: copy it from a server to %s, or pass --secret-file", keys.Path())
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (f *serverFlags) check(c *base.Globals, cmd *cobra.Command, options []optio
 	if running { // The running server holds the port, so the port cannot be tested.
 		p.Start += ", after the running server has stopped"
 	} else if listener, err := net.Listen("tcp", f.listen); err != nil {
-		p.addProblem(fmt.Errorf("%w; give --listen a free port on an address of this machine", err))
+		p.addProblem(fmt.Errorf("%w; set --listen to a free port on an address of this machine", err))
 	} else {
 		p.addProblem(listener.Close())
 	}
@@ -115,7 +115,7 @@ func plannedAccess(c *base.Globals, cfg node.Config, id storage.Identity, dataDi
 		if len(cfg.Join) > 0 {
 			return "", checkJoinSecret(c, dataDir)
 		}
-		plan := "creates a new secret in " + keys.Path() + "; all nodes need the same"
+		plan := "creates a new secret in " + keys.Path() + "; all nodes need the same secret"
 		return plan, checkWritable("the secret", filepath.Dir(keys.Path()))
 	}
 	cfg.Keys, err = nodeKeys(c, id, dataDir, cfg.Logger)

@@ -38,7 +38,7 @@ func (f *mailFlags) register(cmd *cobra.Command) {
 func (f *mailFlags) config() (*mail.Config, error) {
 	if f.relay == "" {
 		if f.passwordFile+f.ca+f.from+f.domains != "" {
-			return nil, parse.Usagef("the flags --mail-* need a relay: give --mail-relay")
+			return nil, parse.Usagef("the --mail-* flags require a relay; specify --mail-relay")
 		}
 		return nil, nil
 	}
@@ -55,7 +55,7 @@ func (f *mailFlags) config() (*mail.Config, error) {
 	case badSender != nil:
 		return nil, parse.Usagef("--mail-from %q: give the address of the sender, such as muster@example.org", f.from)
 	case len(cfg.Domains) == 0:
-		return nil, parse.Usagef("--mail-relay needs --mail-domains: list the domains to which mail may go, such as example.org")
+		return nil, parse.Usagef("--mail-relay requires --mail-domains; list the allowed recipient domains, such as example.org")
 	case f.perHour == 0:
 		return nil, parse.Usagef("--mail-rate 0: give at least 1, or omit --mail-relay")
 	case (relay.User != nil) != (f.passwordFile != ""):
@@ -63,7 +63,7 @@ func (f *mailFlags) config() (*mail.Config, error) {
 	}
 	for _, domain := range cfg.Domains {
 		if !regexp.MustCompile(`^[a-z0-9-]+(\.[a-z0-9-]+)*$`).MatchString(domain) {
-			return nil, parse.Usagef("--mail-domains %q: give each whole domain, such as example.org, without @ or *", domain)
+			return nil, parse.Usagef("--mail-domains %q: specify complete domain names, such as example.org, without @ or *", domain)
 		}
 	}
 	if f.passwordFile != "" {

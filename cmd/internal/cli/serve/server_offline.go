@@ -74,9 +74,9 @@ come back. The cluster may then lose the last changes that this server acknowled
 				return err
 			}
 			if doubt == nil {
-				return c.Printer(cmd).Line("The server in %s is not in doubt; nothing was changed.", dir)
+				return c.Printer(cmd).Line("The server in %s is not in doubt about its last write; nothing was changed.", dir)
 			}
-			return c.Printer(cmd).Line("The server in %s will vote by the log that it has. Next: start it.", dir)
+			return c.Printer(cmd).Line("The server in %s will vote based on its current log. Next: start it.", dir)
 		},
 	}
 	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
@@ -88,7 +88,7 @@ func checkOwner(dir string) error {
 	var info unix.Stat_t
 	err := unix.Stat(filepath.Join(dir, "node.json"), &info)
 	if err == nil && int(info.Uid) != os.Getuid() {
-		return fmt.Errorf("%s belongs to user %d, who could not read the new files: run this as that user", dir, info.Uid)
+		return fmt.Errorf("%s belongs to user %d, who would be unable to read the new files; run this as that user", dir, info.Uid)
 	}
 	return nil
 }
@@ -96,7 +96,8 @@ func checkOwner(dir string) error {
 // warnOfLoss says so if a recovery has read a log that may have lost its end.
 func warnOfLoss(cmd *cobra.Command, r storage.Recovery) {
 	if r.Warning != "" {
-		parse.Warn(cmd.ErrOrStderr(), "this server may have lost its last changes to damage, so prefer another survivor: "+r.Warning)
+		parse.Warn(cmd.ErrOrStderr(), "this server may have lost its last changes to damaged files, "+
+			"so use another surviving server if you can: "+r.Warning)
 	}
 }
 
@@ -129,7 +130,7 @@ index.`,
 				return parse.Usagef("--save is empty: give the file to write, or -")
 			}
 			if file == "" && cmd.Flags().Changed("include-uncommitted") {
-				parse.Warn(cmd.ErrOrStderr(), "--include-uncommitted has no effect without --save: the cluster keeps all that its log contains")
+				parse.Warn(cmd.ErrOrStderr(), "--include-uncommitted has no effect without --save: the cluster keeps everything in its log")
 			}
 			if file == "" {
 				return recoverCluster(c, cmd, dir)

@@ -88,7 +88,7 @@ func setRecoveryKeys(
 	// rotation, prefer the previous secret.
 	inUse := cmp.Or(cfg.Keys.Find(security.Previous), cfg.Keys.Find(security.Fingerprint))
 	if inUse == nil {
-		return fmt.Errorf("the cluster has the secret %s: give it with --secret-file", tlsconf.Short(security.Fingerprint))
+		return fmt.Errorf("the cluster has the secret %s: pass it with --secret-file", tlsconf.Short(security.Fingerprint))
 	}
 	cfg.Keys = tlsconf.NewKeyring(inUse)
 	return nil
