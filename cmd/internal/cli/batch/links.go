@@ -26,16 +26,15 @@ var optionalLinks = []string{"sacctmgr", "salloc", "seff", "sshare"}
 func newLinks(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "links DIR",
-		Short: "Create links with the names of Slurm's commands",
-		Long: `Create links to this program in a directory, with these names:
+		Short: "Create symlinks named after Slurm's commands",
+		Long: `Create symlinks to the muster binary in a directory, with these names:
 ` + strings.Join(slurm.Commands, ", ") + `.
-Scripts and tools that call Slurm then use Muster, if the directory is in their PATH.
+If the directory is in their PATH, scripts and tools that call Slurm then use Muster.
 
-The command overwrites nothing. If one of the names is taken by something else, it creates no link.
-Only ` + strings.Join(optionalLinks, ", ") + ` are then left as they are.
-sshare just names the nearest command of Muster.
+The command never overwrites a file. If another file already has one of these names, no links are created. The exceptions are ` + strings.Join(optionalLinks, ", ") + ` (existing files with these
+names are skipped). sshare only prints the name of the closest Muster command.
 
-Jobs of sbatch, salloc and srun have these commands anyway. So does 'muster shell', if its caller has them.`,
+These commands are always available inside sbatch, salloc and srun jobs. They are also available in 'muster shell' if they are available where you run it.`,
 		Example: "  muster links slurm-bin",
 		Args:    base.ExactArgs("one directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -24,12 +24,14 @@ import (
 func newSacct(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "sacct [OPTION…]",
-		Short: "List present and past jobs as Slurm's sacct does",
-		Long: `List your jobs since midnight, with the options and the output of Slurm's sacct. Each job that has
-started also has the step "batch", with its peak memory. The steps of srun are not recorded.
+		Short: "List current and past jobs as Slurm's sacct does",
+		Long: `List your jobs since midnight, with the same options and output as Slurm's sacct. Each job that has
+started also has a "batch" step, which shows its peak memory usage. Steps started by srun are not
+recorded.
 
--j, -u, -a, -s, -S, -E, -r, -A, -q, -N and --name select jobs. -X, -n, -p, -P, -b, -o, --delimiter and
---units shape the output. -e lists the fields. --json has the layout of Slurm 24.11.`,
+Filter jobs with -j, -u, -a, -s, -S, -E, -r, -A, -q, -N and --name. Format the output with -X, -n, -p,
+-P, -b, -o, --delimiter and --units. -e lists the available fields. --json uses the format of
+Slurm 24.11.`,
 		Example: `  muster sacct -X --name report -o JobName,State,Elapsed
   muster sacct -S now-7days -o JobID,JobName%30,State,Elapsed,MaxRSS --units=G`,
 	}, syntax{options: sacctOptions}, runSacct)

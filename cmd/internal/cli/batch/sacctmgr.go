@@ -31,12 +31,15 @@ func newSacctmgr(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "sacctmgr [OPTION…] show ENTITY [CONDITION…]",
 		Short: "List your accounts as Slurm's sacctmgr does",
-		Long: `List your own user, associations, accounts, qos or cluster, with the output of Slurm's sacctmgr. Your
-accounts are your team, or else your name, and those that your jobs of the last week have named.
+		Long: `List your own user, associations, accounts, qos or cluster, in the output format of Slurm's sacctmgr.
+Your accounts are your team (or your user name if you have no team), plus any accounts that your jobs
+specified in the last week.
 
-user=, account= and name= select lines. -n, -p, -P, -s, withassoc and format= shape the output.
+Filter the output with user=, account= and name=. Format it with -n, -p, -P, -s, withassoc and
+format=.
 
-An account is only a name, and has no limits. This command changes nothing: see 'muster team'.`,
+In Muster, an account is only a name and has no limits. This command is read-only; use 'muster team'
+to manage limits.`,
 		Example: `  muster sacctmgr show associations format=Cluster,QOS
   muster sacctmgr -nP show user withassoc format=Account`,
 	}, syntax{options: sacctmgrOptions}, runSacctmgr)

@@ -25,16 +25,18 @@ import (
 func newSalloc(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "salloc [OPTIONS] [COMMAND [ARGS…]]",
-		Short: "Hold nodes for a command or a shell on this machine",
-		Long: `Wait for nodes as Slurm's salloc does, and run a command or your $SHELL on this machine. There, srun
-starts steps on the nodes. The options for sizes, hosts and images are those of sbatch, and may also
-come from SALLOC_* variables. --immediate[=SECONDS] limits the wait.
+		Short: "Allocate nodes for a command or shell that runs on this machine",
+		Long: `Allocate nodes as Slurm's salloc does, and then run a command or your $SHELL on this machine. From that
+command or shell, use srun to start steps on the nodes. The options for job size, hosts and images are
+the same as for sbatch, and can also be set with SALLOC_* environment variables. --immediate[=SECONDS]
+limits how long salloc waits for the nodes.
 
-The job ends with the command, whose exit code salloc returns, or about a minute after salloc was cut
-off. It never runs again. If it ends first, the command goes on, unless you give --kill-command.
+The job ends when the command exits, or about a minute after salloc loses its connection. salloc
+returns the command's exit code. The job is never requeued. If the job ends first, the command keeps
+running unless you specify --kill-command.
 
-With --no-shell, salloc only prints the number of the job, which stays until scancel or its time limit.
-'srun --jobid' starts steps in it.`,
+With --no-shell, salloc only prints the job number. The job then holds its nodes until you cancel it
+with scancel or it reaches its time limit. Use 'srun --jobid' to start steps in it.`,
 		Example: `  muster salloc --time 10 srun echo hello
   muster salloc --nodes 2 --gres gpu:8 --time 2:00:00`,
 	}, syntax{options: slurm.SallocOptions, hasProgram: true}, runSalloc)

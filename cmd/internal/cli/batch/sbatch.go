@@ -19,18 +19,20 @@ func newSbatch(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "sbatch [OPTIONS] [SCRIPT [ARGS…]]",
 		Short: "Submit a batch script that was written for Slurm",
-		Long: `Queue a script as Slurm's sbatch does, and print its number. The script comes from a file, from
---wrap or from the standard input. It is stored with the job, and runs once, on the first node.
-There, srun starts its tasks on all nodes.
+		Long: `Submit a batch script as Slurm's sbatch does, and print the job number. The script is read from a
+file, from --wrap or from stdin. It is stored with the job, and runs once, on the first node. In the
+script, use srun to start tasks on all nodes.
 
-Options come from the command line, from SBATCH_* variables and from #SBATCH lines, in this order of
-precedence. Each one works, is refused, or only concerns a site and gets a note on a terminal.
-Lines such as '#MUSTER --max-restarts 5' add flags of 'muster submit'. Like #SBATCH lines, they
-begin in the first column, above the first command.
-With --container-image, the script and its steps run in that image, as under Pyxis.
+Options are read from the command line, SBATCH_* environment variables and #SBATCH lines, in that
+order of precedence. Each Slurm option is either supported, rejected, or ignored as site-specific.
+An ignored option causes a note if you run sbatch in a terminal.
 
-The job runs again after a lost host or a preemption, unless you give --no-requeue. All other
-commands of Muster take its number, such as 'muster logs' and 'muster explain'.`,
+To use the flags of 'muster submit', add lines such as '#MUSTER --max-restarts 5'. Like #SBATCH
+lines, they must start in the first column and come before the first command. With
+--container-image, the script and its steps run in that image, as under Pyxis.
+
+The job is requeued after a lost host or a preemption, unless you specify --no-requeue. Other Muster
+commands, such as 'muster logs' and 'muster explain', also accept the job number.`,
 		Example: `  muster sbatch --wait --output hello.out hello.sbatch
   muster sbatch --time 10 --wrap 'srun hostname'
   muster sbatch --nodes 2 --gres gpu:8 train.sbatch`,

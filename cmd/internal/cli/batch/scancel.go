@@ -23,11 +23,13 @@ func newScancel(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "scancel [OPTION…] [ID…]",
 		Short: "Stop or signal jobs as Slurm's scancel does",
-		Long: `Stop jobs, with the options of Slurm's scancel. An id is a job such as 7, an element such as 7_4, or
-several such as 7_[4-9]. -n, -t, -p, -A, -q and -w select among your own jobs, unless -u or an id names others.
+		Long: `Stop jobs, with the same options as Slurm's scancel. An ID is a job such as 7, an array element such as
+7_4, or a range of elements such as 7_[4-9]. The filters -n, -t, -p, -A, -q and -w match only your own
+jobs, unless you select other jobs with -u or by ID.
 
-With -s, send a signal to the tasks instead. With -b it goes only to the script, and with -f to both.
-A signal waits up to --timeout for a job that has not started.`,
+With -s, send a signal to the tasks instead of stopping the job. Add -b to signal only the batch script,
+or -f to signal both the script and the tasks. If the job has not started yet, scancel waits up to
+--timeout to deliver the signal.`,
 		Example: `  muster scancel --name report
   muster scancel --me -t pending
   muster scancel -b -s USR1 7`,

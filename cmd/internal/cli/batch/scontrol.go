@@ -22,17 +22,17 @@ func newScontrol(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "scontrol [-o] COMMAND",
 		Short: "Show and requeue jobs as Slurm's scontrol does",
-		Long: `Run one of the commands of Slurm's scontrol that scripts use:
+		Long: `Run one of the Slurm scontrol commands that scripts commonly use:
 
-  show hostnames [LIST]             print one host on each line (default: those of this job)
-  show hostlist HOSTS               fold names into a list
-  show job|node|partition [NAME]    print records; with -o, each on one line
-  show job [ID] --json              print jobs in the layout of Slurm 24.11
-  show config, ping                 answer the probes of other tools
-  requeue ID…                       give up the hosts of a job, and queue it again
+  show hostnames [LIST]             print one host per line (default: the hosts of the current job)
+  show hostlist HOSTS               compress host names into a hostlist expression
+  show job|node|partition [NAME]    print records; with -o, print one record per line
+  show job [ID] --json              print jobs in the JSON format of Slurm 24.11
+  show config, ping                 respond to tools that check for Slurm
+  requeue ID…                       release a job's hosts, and return the job to the queue
   update JobId=ID TimeLimit=TIME    change a time limit; +TIME and -TIME are relative
 
-Inside a job, showing and requeuing that job needs no login.`,
+Inside a job, you can show and requeue that job without logging in.`,
 		Example: `  muster scontrol show hostnames 'gpu[08-10],login'
   muster scontrol show job 7
   muster scontrol update JobId=7 TimeLimit=+1:00:00`,

@@ -19,12 +19,12 @@ func newSeff(c *base.Globals) *cobra.Command {
 	options := func() slurm.Options { return slurm.Works("h|help v|version d|debug") }
 	return newCommand(c, &cobra.Command{
 		Use:   "seff JOB",
-		Short: "Show how much of its CPUs, memory and GPUs a job has used",
-		Long: `Show the efficiency of a job in the form of Slurm's seff, and add that of its GPUs. For an array, show
-each task that has run, or name one, as in 7_3.
+		Short: "Show a job's CPU, memory and GPU efficiency",
+		Long: `Show the efficiency of a job in the format of Slurm's seff, with additional lines for GPUs. For an
+array, the command shows each task that has run. To see a single task, specify it, as in 7_3.
 
-CPU time is that of the job's last attempt. Memory is the peak of the node or rank that has used the
-most. The GPU figures come from the job's hosts, which keep them as long as its output.`,
+CPU time covers only the job's last attempt. Memory is the highest peak usage of any node or rank. The
+GPU figures come from the job's hosts, which keep them for as long as they keep the job's output.`,
 		Example: "  muster seff 7\n  muster seff 26 | tail +3",
 	}, syntax{options: options}, runSeff)
 }

@@ -22,11 +22,12 @@ func newSinfo(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "sinfo [OPTION…]",
 		Short: "List hosts as Slurm's sinfo does",
-		Long: `List the hosts by partition and state, with the options and the output of Slurm's sinfo. A partition is
-a value of the hosts' label "partition". Hosts without that label are in the default partition, "all".
+		Long: `List hosts by partition and state, with the same options and output as Slurm's sinfo. A host's
+partition is the value of its "partition" label. Hosts without that label are in the default partition,
+"all".
 
--p, -n, -t, -d, -r and -R select hosts. -N, -l, -s, -h, -S, -o and -O shape the output.
---helpformat and --helpFormat list the fields of -o and -O.`,
+Filter hosts with -p, -n, -t, -d, -r and -R. Format the output with -N, -l, -s, -h, -S, -o and -O.
+--helpformat lists the fields for -o, and --helpFormat lists the fields for -O.`,
 		Example: `  muster sinfo -s
   muster sinfo -N -O NodeList,Gres,GresUsed`,
 	}, syntax{options: sinfoOptions}, runSinfo)

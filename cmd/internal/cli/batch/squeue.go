@@ -21,11 +21,13 @@ func newSqueue(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "squeue [OPTION…]",
 		Short: "List jobs as Slurm's squeue does",
-		Long: `List the jobs that wait or run, with the options and the output of Slurm's squeue. That includes the
-jobs of 'muster submit'. With -t, it also lists jobs that have ended in the last five minutes.
+		Long: `List pending and running jobs, with the same options and output as Slurm's squeue. The list includes
+jobs submitted with 'muster submit'. With -t, it can also include jobs that ended in the last five
+minutes.
 
--j, -u, --me, -n, -t, -p, -A, -q and -w select jobs. -h, -l, -r, -S, -o, -O and --start shape the output.
---helpformat and --helpFormat list the fields of -o and -O. --json has the layout of Slurm 24.11.`,
+Filter jobs with -j, -u, --me, -n, -t, -p, -A, -q and -w. Format the output with -h, -l, -r, -S, -o, -O
+and --start. --helpformat lists the fields for -o, and --helpFormat lists the fields for -O. --json uses
+the format of Slurm 24.11.`,
 		Example: `  muster squeue
   muster squeue --me -t pending --start
   muster squeue -n report -o '%j|%T|%r'`,

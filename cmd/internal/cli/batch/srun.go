@@ -25,21 +25,24 @@ import (
 func newSrun(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "srun [OPTIONS] PROGRAM [ARGS…]",
-		Short: "Run tasks in a job, or in a new one",
-		Long: `Start tasks on the nodes of a job of sbatch or salloc, as Slurm's srun does. By default these are
-all tasks of the job. -N, -n and -w choose others, and -l, -o, -e and -i their streams. With --pty,
-task 0 gets a terminal.
+		Short: "Run tasks in the current job, or in a new job",
+		Long: `Start tasks on the nodes of an sbatch or salloc job, as Slurm's srun does. By default, srun starts
+all of the job's tasks. Use -N, -n and -w to choose the tasks and nodes, and -l, -o, -e and -i to
+control their input and output. With --pty, task 0 gets a terminal.
 
-Outside a job, srun waits for a new one, which ends with the step. --jobid enters a running job
-instead, if you may use 'muster exec' there.
+Outside a job, srun submits a new job and waits for it to start. That job ends when the step ends.
+Use --jobid to run the step in an existing job instead; this requires permission to use
+'muster exec' on that job.
 
-A step that asks for GPUs, -c, --exact or --exclusive gets its own share of the job, and waits for
-it. Other steps overlap. A step ends with its srun. In a script it needs no server.
+A step that requests GPUs, or specifies -c, --exact or --exclusive, gets a dedicated share of the
+job's resources, and waits until that share is free. Other steps may overlap. A step ends when its
+srun exits. Inside a batch script, srun works even if the servers are unreachable.
 
-With --container-image, the tasks of each node share a container, as under Pyxis. It ends with the
-step, unless --container-name keeps it for later ones.
+With --container-image, the tasks on each node share a container, as under Pyxis. The container is
+removed when the step ends, unless you specify --container-name to keep it for later steps.
 
-The exit code is the highest of the tasks. With -K, the first failure ends the others.`,
+The exit code is the highest exit code of any task. With -K, the first task that fails stops the
+others.`,
 		Example: `  muster sbatch --wait --output step.out --wrap 'srun --label echo hello'
   srun --kill-on-bad-exit python3 train.py`,
 	}, syntax{options: slurm.SrunOptions, hasProgram: true}, runSrun)
@@ -140,7 +143,7 @@ func (t ownTerminal) Take(resize func(batchnode.Window)) (giveBack func()) {
 // newNode returns the hidden command that an agent runs as each rank of a job of sbatch.
 func newNode(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use: batchnode.Command, Short: "Be a node of a job of sbatch (for agents only)", Hidden: true, DisableFlagParsing: true,
+		Use: batchnode.Command, Short: "Run a node of an sbatch job (for agents only)", Hidden: true, DisableFlagParsing: true,
 		Example: "  muster " + batchnode.Command + " ./job.sh", Args: cobra.MinimumNArgs(1),
 		PersistentPreRunE: func(*cobra.Command, []string) error {
 			c.Parsed = true // later errors are not reported as wrong usage

@@ -45,7 +45,8 @@ var submitFlags = sync.OnceValue(func() *pflag.FlagSet {
 	cmd := &cobra.Command{}
 	flags := cmd.Flags()
 	new(specflags.Submit).Register(cmd)
-	flags.Lookup("on-failure").Usage = "action when a rank fails: stop or keep the other ranks of its replica, or restart-job (default: stop)"
+	flags.Lookup("on-failure").Usage = "action when a rank fails: " +
+		"stop or keep the other ranks of its replica, or restart-job to restart the whole job (default: stop)"
 	return flags
 })
 
@@ -55,9 +56,9 @@ var topKeys = sync.OnceValue(func() jobKeys {
 	keys := jobKeys{
 		"command":      {form: formCommand, usage: "program and arguments as a list, or a script for sh"},
 		"replicas":     {usage: "number of replicas of the role (default: 1)"},
-		"min-replicas": {usage: "number of replicas that must not have failed for the job to go on (default: all)"},
-		"primary":      {form: formRepeated, usage: "roles whose completion completes the job (default: all)", isWholeJob: true},
-		"roles":        {form: formRoles, usage: "parts of the job, by their names (default: one role, main)", isWholeJob: true},
+		"min-replicas": {usage: "minimum number of replicas that have not failed; with fewer, the job fails (default: all)"},
+		"primary":      {form: formRepeated, usage: "roles that must complete for the job to complete (default: all)", isWholeJob: true},
+		"roles":        {form: formRoles, usage: "roles of the job, keyed by name (default: a single role named main)", isWholeJob: true},
 	}
 	submitFlags().VisitAll(func(flag *pflag.Flag) {
 		if flag.Hidden || specflags.CommandLineOnly.IsOn(flag) {
@@ -75,7 +76,8 @@ var topKeys = sync.OnceValue(func() jobKeys {
 var roleKeys = sync.OnceValue(func() jobKeys {
 	keys := maps.Clone(topKeys())
 	maps.DeleteFunc(keys, func(_ string, key jobKey) bool { return key.isWholeJob })
-	keys["after"] = jobKey{form: formConditions, usage: "roles to wait for, each with live or completed; a list means completed"}
+	keys["after"] = jobKey{form: formConditions, usage: "roles to wait for, each mapped to live or completed; " +
+		"a plain list waits for each role to complete"}
 	return keys
 })
 

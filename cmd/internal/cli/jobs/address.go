@@ -25,12 +25,13 @@ func NewAddress(c *base.Globals) *cobra.Command {
 	var withPort bool
 	cmd := &cobra.Command{
 		Use:   "address ROLE[/REPLICA]",
-		Short: "Print the address of a role of a job",
-		Long: `Wait until a replica of a role runs, and print the address of its rank 0. The default is replica 0. A
-restart may move the replica, so ask again when a connection breaks.
+		Short: "Print the address of a role in a job",
+		Long: `Wait until a replica of a role is running, and print the address of its rank 0. The default is
+replica 0. A restart may move the replica to another host, so look up the address again if a
+connection breaks.
 
-The command waits without a time limit unless --timeout is given. It exits with 1 if the replica will
-never run again, and with 4 after --timeout.`,
+The command waits indefinitely unless you specify --timeout. The exit code is 1 if the replica will
+never run again, and 4 if the timeout expires.`,
 		Example: "  muster address trainer\n  muster address trainer --job rl\n  muster address rollout/3 --job rl --port",
 		Args:    base.ExactArgs("a role or ROLE/REPLICA"),
 		RunE: func(cmd *cobra.Command, args []string) error {

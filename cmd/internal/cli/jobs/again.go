@@ -18,11 +18,13 @@ import (
 func NewAgain(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "again JOB",
-		Short: "Submit an ended job once more, or the failed tasks of an array",
-		Long: `Submit an ended job once more, with the same name, settings, environment and uploaded files. Of an array,
-run the tasks again that have failed or were canceled. A job that is only in the history needs a new
-'muster submit', and a shell needs a new 'muster shell'. Your own job gets your present login for
-the registry of its image.`,
+		Short: "Resubmit an ended job, or the failed tasks of an array",
+		Long: `Resubmit an ended job with the same name, settings, environment and uploaded files. For an array, rerun
+the tasks that failed or were canceled. If the job is yours and uses an image, it gets your current
+registry credentials.
+
+You cannot resubmit a shell, or a job that remains only in the history. Use 'muster shell' or
+'muster submit' instead.`,
 		Example: "  muster again hello\n  muster again 42",
 		Args: func(cmd *cobra.Command, args []string) error {
 			return cmp.Or(base.ExactArgs("one job")(cmd, args), lookup.CheckJobs(args, false)) // no patterns

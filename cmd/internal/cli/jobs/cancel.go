@@ -38,13 +38,13 @@ func NewCancel(c *base.Globals) *cobra.Command {
 	f := &canceler{c: c}
 	f.cmd = &cobra.Command{
 		Use:   "cancel [JOB | PATTERN …]",
-		Short: "Stop jobs, or take them out of the queue",
-		Long: `Stop jobs or tasks, or take them out of the queue. Their programs are asked to exit, and killed after --grace.
-A number stands for the job whose name ends with it.
+		Short: "Stop jobs, or remove them from the queue",
+		Long: `Stop jobs or tasks, or remove them from the queue. Their programs are asked to exit, and are killed
+after the grace period (--grace). You can refer to a job by the number at the end of its name.
 
-Patterns, --mine, --pending and --label select whole jobs: your own, or those of --owner. If that gives
-more than one job, the command lists them and asks first; without a terminal it needs --yes.
-If a name is unknown or a pattern matches nothing, no job is stopped.`,
+Patterns, --mine, --pending and --label select whole jobs. They match only your own jobs, unless you
+specify --owner. If more than one job matches, the command lists them and asks for confirmation; without
+a terminal, it requires --yes. If a name is unknown or a pattern matches nothing, no job is stopped.`,
 		Example: `  muster cancel hello-later
   muster cancel 43 sweep-42-7
   muster cancel 'sweep-*' --pending
@@ -70,13 +70,13 @@ If a name is unknown or a pattern matches nothing, no job is stopped.`,
 		},
 	}
 	f.register(f.cmd)
-	f.cmd.Flag("grace").Usage = "time for each program to exit before it is killed (default: the job's)"
-	f.cmd.Flag("wait").Usage = "wait until the jobs have ended, without a time limit unless --timeout is given"
+	f.cmd.Flag("grace").Usage = "time for each program to exit before it is killed (default: the job's grace period)"
+	f.cmd.Flag("wait").Usage = "wait until the jobs have ended; waits indefinitely unless you specify --timeout"
 	flagdef.Bool(f.cmd, &f.mine, "mine", false, "select all your jobs")
 	flagdef.Bool(f.cmd, &f.pending, "pending", false, "select only jobs that are Pending")
 	flagdef.Labels(f.cmd, &f.labels, "label", nil, "label key=value that the jobs must have; may be repeated")
-	flagdef.Text(f.cmd, &f.owner, "owner", "", "identity whose jobs to select instead of yours, if you may stop them")
-	flagdef.Bool(f.cmd, &f.yes, "yes,y", false, "cancel a selection of several jobs without asking")
+	flagdef.Text(f.cmd, &f.owner, "owner", "", "user whose jobs to select instead of yours; requires permission to stop them")
+	flagdef.Bool(f.cmd, &f.yes, "yes,y", false, "do not ask for confirmation when several jobs are selected")
 	return f.cmd
 }
 

@@ -31,8 +31,8 @@ import (
 // worldsHelp ends the help of the commands that use worldCommand.
 const worldsHelp = `
 
-WORLD may also be a job, or the number at the end of its name. For an array or a job of roles, the command
-acts on each of its worlds.`
+WORLD may also be a job name or job number. For an array or a job with roles, the command acts on each
+of the job's worlds.`
 
 // anyGeneration does not restrict the look-up of a name to one run.
 const anyGeneration = 0

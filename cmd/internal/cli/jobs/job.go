@@ -19,7 +19,7 @@ import (
 )
 
 func NewJob(c *base.Globals) *cobra.Command {
-	return base.Group("job", "Manage jobs of several worlds, and arrays",
+	return base.Group("job", "Manage arrays and jobs that have several worlds",
 		newJobList(c), newJobGet(c), newJobWait(c), newJobStop(c),
 		newJobScale(c), newJobRetry(c), newJobDelete(c), newJobSchema())
 }
@@ -35,8 +35,9 @@ func newJobList(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List jobs",
-		Long: `List jobs, and count their replicas or tasks. 'muster submit' creates a job with -f, --array or --after.
-Otherwise it creates a single world, which 'muster world list' shows. 'muster jobs' shows both kinds.`,
+		Long: `List jobs with the number of their replicas or tasks. This list includes only jobs submitted with -f,
+--array or --after. Without these flags, 'muster submit' creates a single world, which appears in
+'muster world list'. Use 'muster jobs' to see both kinds.`,
 		Example: "  muster job list\n  muster job list --mine --ended",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -63,7 +64,7 @@ Otherwise it creates a single world, which 'muster world list' shows. 'muster jo
 		},
 	}
 	owners.Register(cmd)
-	cmd.Flag("owner").Usage = "identity whose jobs to list (default: all)"
+	cmd.Flag("owner").Usage = "user whose jobs to list (default: all)"
 	cmd.Flag("mine").Usage = "list only your own jobs"
 	flagdef.Bool(cmd, &req.IncludeEnded, "ended", false, "include jobs that have ended")
 	return cmd
@@ -74,8 +75,8 @@ func newJobGet(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get JOB",
 		Short: "Show a job with its roles and worlds",
-		Long: `Show a job with its roles and worlds. For an array, count the outcomes, and list the tasks that have
-failed by their exit codes. The name of a world shows that world.`,
+		Long: `Show a job with its roles and worlds. For an array, show the number of tasks with each outcome, and
+list the failed tasks by exit code. If you pass the name of a world, the command shows that world.`,
 		Example: "  muster job get rl\n  muster job get sweep --tasks -o json",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -84,7 +85,7 @@ failed by their exit codes. The name of a world shows that world.`,
 			})
 		},
 	}
-	flagdef.Bool(cmd, &tasks, "tasks", false, "list each task of an array with its status and exit code instead")
+	flagdef.Bool(cmd, &tasks, "tasks", false, "list each task of an array with its status and exit code, instead of a summary")
 	return cmd
 }
 
@@ -180,8 +181,8 @@ func newJobSchema() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema",
 		Short: "Print the JSON Schema of job files",
-		Long: `Print the JSON Schema of the files of 'muster submit -f', with which an editor completes and explains
-their keys. 'muster submit --dry-run' also checks the values.`,
+		Long: `Print the JSON Schema of the job files that 'muster submit -f' accepts. Editors can use the schema to
+complete and describe keys. To validate the values as well, use 'muster submit --dry-run'.`,
 		Example: "  muster job schema > job.schema.json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

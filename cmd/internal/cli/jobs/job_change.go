@@ -21,8 +21,9 @@ func newJobScale(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "scale JOB [ROLE] NUMBER",
 		Short: "Change the number of replicas of a role",
-		Long: `Change the number of replicas of a role. Those with the greatest numbers are stopped first. A job of one
-role needs no ROLE. For an array, change how many tasks may run at once; 0 removes that limit.`,
+		Long: `Change the number of replicas of a role. When you scale down, the highest-numbered replicas are stopped
+first. You can omit ROLE if the job has only one role. For an array, NUMBER is the maximum number of
+tasks that run at the same time; 0 removes the limit.`,
 		Example: "  muster job scale rl rollout 2\n  muster job scale sweep 128",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			scale, err := parseScale(cmd, args)
@@ -85,8 +86,8 @@ func parseScale(cmd *cobra.Command, args []string) (*musterv1.ChangeJobRequest_S
 func newJobRetry(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "retry JOB",
-		Short:   "Run the failed tasks of an array again",
-		Long:    "Run the tasks of an array again that have failed or were stopped. A completed task never runs again.",
+		Short:   "Rerun the failed tasks of an array",
+		Long:    "Rerun the tasks of an array that failed or were stopped. Completed tasks are never rerun.",
 		Example: "  muster job retry trials",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -103,8 +104,8 @@ func newJobRetry(c *base.Globals) *cobra.Command {
 func newJobDelete(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete JOB",
-		Short:   "Delete an ended job with its worlds",
-		Long:    "Delete an ended job with its worlds. The name of a world deletes that world.",
+		Short:   "Delete an ended job and its worlds",
+		Long:    "Delete an ended job and its worlds. If you pass the name of a world, the command deletes that world.",
 		Example: "  muster job delete rl",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {

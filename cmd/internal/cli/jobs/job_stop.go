@@ -18,8 +18,9 @@ func newJobStop(c *base.Globals) *cobra.Command {
 	return stopByName(c, "job", (*stopper).stopJobsOrWorlds, &cobra.Command{
 		Use:   "stop JOB…",
 		Short: "Stop jobs",
-		Long: `Stop all worlds of jobs, and start no others. Their procs are asked to exit, and killed after --grace. The
-command returns as soon as the stop has begun, unless --wait is given. The name of a world stops that world.`,
+		Long: `Stop all worlds of the specified jobs, and prevent further worlds from starting. Their procs are asked
+to exit, and are killed after the grace period (--grace). Unless you specify --wait, the command returns
+without waiting for the procs to exit. If you pass the name of a world, the command stops that world.`,
 		Example: `  muster job stop rl --reason "new data" --wait`,
 	})
 }

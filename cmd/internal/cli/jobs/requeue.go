@@ -19,11 +19,14 @@ func NewRequeue(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "requeue [JOB …]",
 		Short: "Stop jobs, and put them at the back of the queue",
-		Long: `Stop jobs that were submitted with --requeue, and put them at the back of the queue with a fresh time limit.
-That is no failure, and uses no restart. A job that still waits keeps its turn.
+		Long: `Stop jobs that were submitted with --requeue, and put them at the back of the queue with a fresh time
+limit. A requeue does not count as a failure or as a restart. A job that is still waiting keeps its
+position in the queue.
 
-A task is requeued alone, an array with all its running tasks, and a replica with all roles of its job.
-Inside a job, the default is that job or task, and the command needs no login.`,
+If you specify a task, only that task is requeued. If you specify an array, all of its running tasks are
+requeued. If you specify a replica, all roles of its job are requeued.
+
+Inside a job, the command defaults to the current job or task, and does not require a login.`,
 		Example: "  muster requeue train\n  muster requeue 43 sweep-42-7",
 		Args:    func(_ *cobra.Command, args []string) error { return lookup.CheckJobs(args, false) },
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -39,13 +39,14 @@ func NewStats(c *base.Globals) *cobra.Command {
 	s := &statsCommand{globals: c}
 	s.cmd = &cobra.Command{
 		Use:   "stats JOB[/RANK]",
-		Short: "Draw the speed of a job over time, and what it used",
-		Long: `Draw steps a second, the use and memory of GPUs, processors and memory, over all attempts of a job.
-Values are those of one rank: the median, and below it each of up to four ranks. A larger job shows the
-highest and lowest values, and a rank that stands out. Steps and saves need a program that reports them.
+		Short: "Plot a job's speed and resource usage over time",
+		Long: `Plot steps per second, GPU utilization, GPU memory, CPU usage and memory usage across all attempts of a
+job. All values are per rank. Each chart shows the median, followed by the individual ranks if there are
+at most four. For a larger job, it shows the highest and lowest values, and an outlier rank. Steps and
+checkpoints appear only if the program reports them.
 
-Hosts keep the curves beside the logs, so those of a host that has gone are missing. An array or a job
-of roles has curves for each task or replica.
+Each host stores this data with its logs, so data is missing for hosts that have left the pool. In an
+array or a job with roles, each task or replica has its own charts.
 
 ` + lookup.TargetHelp,
 		Example: `  muster stats train
@@ -55,10 +56,10 @@ of roles has curves for each task or replica.
 		Annotations: map[string]string{base.PrintsCSV: "yes"},
 		RunE:        func(_ *cobra.Command, args []string) error { return s.run(args[0]) },
 	}
-	flagdef.Uint32(s.cmd, &s.rank, "rank", 0, "only this rank, as with JOB/RANK (default: all)")
-	flagdef.Duration(s.cmd, &s.last, "last", 0, "only this much of the job's latest time (default: all)")
+	flagdef.Uint32(s.cmd, &s.rank, "rank", 0, "rank to show, as with JOB/RANK (default: all)")
+	flagdef.Duration(s.cmd, &s.last, "last", 0, "length of the most recent period to show (default: all)")
 	flagdef.Uint32(s.cmd, &s.request.Points, "points", 0,
-		"most points in a curve, up to 1000 (default: the width of the terminal; 240 for json and csv)")
+		"maximum number of points per curve, up to 1000 (default: the width of the terminal; 240 for json and csv)")
 	return s.cmd
 }
 

@@ -26,9 +26,9 @@ type stopFlags struct {
 }
 
 func (f *stopFlags) register(cmd *cobra.Command) {
-	flagdef.Duration(cmd, &f.procTimeout, "grace", 0, "time for each rank to exit before it is killed (default: the job's)")
-	flagdef.Text(cmd, &f.reason, "reason", "", "reason to show to people")
-	flagdef.Bool(cmd, &f.wait, "wait", false, "wait until all ranks have ended, without a time limit unless --timeout is given")
+	flagdef.Duration(cmd, &f.procTimeout, "grace", 0, "time for each rank to exit before it is killed (default: the job's grace period)")
+	flagdef.Text(cmd, &f.reason, "reason", "", "reason for stopping, which is shown to users")
+	flagdef.Bool(cmd, &f.wait, "wait", false, "wait until all ranks have ended; waits indefinitely unless you specify --timeout")
 }
 
 func (f *stopFlags) request(worlds []string) (*musterv1.StopRequest, error) {
@@ -44,7 +44,7 @@ func NewStop(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "stop --all",
 		Short: "Stop all worlds and the system",
-		Long: `Stop all worlds and the system. Nothing can be created or joined until 'muster start'.
+		Long: `Stop all worlds and the system. No world can be created or joined until you run 'muster start'.
 
 To stop a single job, use 'muster cancel'.`,
 		Example: `  muster stop --all --reason "power outage" --wait`,
@@ -67,7 +67,7 @@ To stop a single job, use 'muster cancel'.`,
 			})
 		},
 	}
-	flagdef.Bool(cmd, &all, "all", false, "confirm that everything is to be stopped (required)")
+	flagdef.Bool(cmd, &all, "all", false, "confirm that you want to stop everything (required)")
 	f.register(cmd)
 	return cmd
 }
@@ -99,8 +99,8 @@ func NewStart(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "start",
 		Short: "Start the system again after 'muster stop --all'",
-		Long: `Start the system again after 'muster stop --all', without its former worlds. To start a server, use
-'muster server'.`,
+		Long: `Start the system again after 'muster stop --all'. The previous worlds are not restored. To start a
+server, use 'muster server'.`,
 		Example: "  muster start",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -115,9 +115,11 @@ func newWorldStop(c *base.Globals) *cobra.Command {
 	return stopByName(c, "world", (*stopper).stopWorldsOrJobs, &cobra.Command{
 		Use:   "stop WORLD…",
 		Short: "Stop worlds",
-		Long: `Stop worlds: their procs are asked to exit, and killed after --grace. The command returns as soon
-as the stop has begun, unless --wait is given. With --wait it exits with 4 if a proc did not answer.
-The name of a job stops that job.`,
+		Long: `Stop worlds. Their procs are asked to exit, and are killed after the grace period (--grace). If you
+pass the name of a job, the command stops that job.
+
+By default, the command returns without waiting for the procs to exit. With --wait, the exit code is
+4 if a proc did not respond.`,
 		Example: `  muster world stop train --reason "new data" --grace 10s --wait
   muster world stop train eval`,
 	})

@@ -36,12 +36,12 @@ func newWorldWait(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wait WORLD --for live|completed|ended",
 		Short: "Wait until a world is live, completed or ended",
-		Long: `Wait until a world is live (all ranks are healthy), completed (all ranks succeeded) or ended in any
-way. '--for live' also works before the world exists; the other conditions need an existing world.
-The name of a job waits for that job.
+		Long: `Wait until a world is live (all ranks are healthy), completed (all ranks succeeded) or ended (with
+any outcome). You can use '--for live' before the world exists; the other conditions require an
+existing world. If you pass the name of a job, the command waits for that job.
 
-The command waits without a time limit unless --timeout is given. It exits with 1 if the condition
-can no longer become true, and with 4 after --timeout.`,
+The command waits indefinitely unless you specify --timeout. The exit code is 1 if the condition can
+no longer be met, and 4 if the timeout expires.`,
 		Example: `  muster world wait train --for live --timeout 10m
   muster world wait train --for ended --generation 7`,
 		Args: oneWorld,
@@ -59,7 +59,7 @@ can no longer become true, and with 4 after --timeout.`,
 	}
 	flagdef.Choice(cmd, &f.until, "for", "", "condition to wait for: live, completed or ended (required)")
 	flagdef.Uint64(cmd, &f.generation, "generation", 0,
-		"generation to wait for, as 'world create' prints it (default: the newest, even if the world is replaced)")
+		"generation to wait for, as printed by 'world create' (default: the latest, even if the world is replaced)")
 	return cmd
 }
 
@@ -68,10 +68,11 @@ func newJobWait(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wait JOB [--for live|completed|ended]",
 		Short: "Wait until a job is live, completed or ended",
-		Long: `Wait until a job is live, completed or ended in any way. The name of a world waits for that world.
+		Long: `Wait until a job is live, completed, or ended with any outcome. If you pass the name of a world, the
+command waits for that world.
 
-The command waits without a time limit unless --timeout is given. It exits with 1 if the condition
-can no longer become true, and with 4 after --timeout.`,
+The command waits indefinitely unless you specify --timeout. The exit code is 1 if the condition can
+no longer be met, and 4 if the timeout expires.`,
 		Example: "  muster job wait rl\n  muster job wait rl --for live\n  muster job wait sweep --for ended --timeout 1h",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -24,13 +24,14 @@ const watchedAtOnce = 64
 func NewWait(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "wait JOB…",
-		Short: "Wait until jobs have ended, and exit as they did",
-		Long: `Wait until all of some jobs or tasks have ended, and print how they did. A number stands for the job whose
-name ends with it.
+		Short: "Wait for jobs to finish, and exit with their exit code",
+		Long: `Wait until all of the specified jobs or tasks have ended, and print their outcomes. You can refer to a
+job by the number at the end of its name.
 
-The exit code is 0 if all have completed. Otherwise it is that of the first one in your list that has not,
-as with 'muster submit --wait': the code of its failed rank, 93 if a machine was lost, 124 at its time
-limit, or 1 if it was canceled. It is 4 after a --timeout that you give. That and Ctrl-C stop no job.`,
+The exit code is 0 if all jobs completed successfully. Otherwise, the first unsuccessful job in your
+list determines the exit code, as with 'muster submit --wait': the exit code of its failed rank, 93 if a
+machine was lost, 124 if it reached its time limit, or 1 if it was canceled. If you specify --timeout
+and it expires, the exit code is 4. Neither a timeout nor Ctrl-C stops the jobs.`,
 		Example: "  muster wait hello\n  muster wait train-41 sweep-42-7 43 --timeout 1h",
 		Args:    func(_ *cobra.Command, args []string) error { return lookup.CheckJobs(args, false) },
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -57,8 +57,8 @@ func newWorldList(c *base.Globals) *cobra.Command {
 	owners.Register(cmd)
 	flagdef.Bool(cmd, &req.IncludeEnded, "ended", false, base.EndedUsage)
 	flagdef.Choices(cmd, &statuses, "status", nil, "statuses of the worlds to list, such as unhealthy,failed (default: all)")
-	flagdef.Text(cmd, &req.NameContains, "contains", "", "text that the names of the worlds must contain")
-	flagdef.Choice(cmd, &order, "order", "name", "order of the worlds: name, newest or trouble")
+	flagdef.Text(cmd, &req.NameContains, "contains", "", "substring that world names must contain")
+	flagdef.Choice(cmd, &order, "order", "name", "sort order: name, newest or trouble")
 	return cmd
 }
 
@@ -122,16 +122,17 @@ func newWorldLabel(c *base.Globals) *cobra.Command {
 		},
 	}
 	flagdef.Uint64(cmd, &revision, "revision", 0,
-		"label revision that the world must still have, as this command and 'world get' print it; 0 = any")
+		"label revision that the world must still have for the change to apply, as printed by this command and 'world get'; "+
+			"0 accepts any revision")
 	return cmd
 }
 
 func newWorldDelete(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "delete WORLD",
-		Short: "Delete an ended world with all its generations",
-		Long: `Delete an ended world with all its generations. Ended worlds are also deleted by themselves after the
-cluster's retention time. The name or the number of a job deletes that job.`,
+		Short: "Delete an ended world and all its generations",
+		Long: `Delete an ended world and all its generations. Ended worlds are also deleted automatically after the
+cluster's retention period. If you pass a job name or job number, the command deletes that job.`,
 		Example: "  muster world delete eval",
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -19,11 +19,12 @@ func newWorldCreate(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create WORLD (--procs N | --shape D,D,… | --open) [-- PROGRAM ARGS…]",
 		Short: "Create a world",
-		Long: `Create a world. If it exists with the same specification, nothing changes.
+		Long: `Create a world. If the world already exists with the same specification, nothing changes.
 
-Hosts run the program after -- once for each rank. The ranks start together, as soon as enough hosts
-have room; 'muster queue' and 'muster explain' show what is missing. Without a program or an image,
-procs join by themselves through the SDK.`,
+The hosts run the program that follows -- once for each rank. The ranks start together, as soon as
+enough hosts have free capacity. Use 'muster queue' or 'muster explain' to see what the world is
+waiting for. If you specify neither a program nor an image, you start the procs yourself, and they
+join through the SDK.`,
 		Example: `  muster world create train --procs 32 --procs-per-host 8 --env LR=0.1 --cwd /srv/train -- python3 train.py --epochs 3
   muster world create sturdy --procs 64 --restart all --max-restarts 5 --grace 2m -- python3 train.py
   muster world create supple --procs 16:64 --procs-per-host 8 --restart all -- python3 train.py

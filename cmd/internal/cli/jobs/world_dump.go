@@ -16,11 +16,12 @@ func newWorldDump(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "dump WORLD[/RANK]",
 		Short: "Show what the programs of a world are doing",
-		Long: `Show the processes of running ranks: their states, processor time, open files and stacks, and when each
-rank last wrote output. Python stacks need py-spy on the host, or --watch-collectives. Kernel stacks need an
-agent with CAP_SYS_ADMIN. Where a stack is missing, the dump names the reason.
+		Long: `Show the processes of running ranks, with their states, CPU time, open files and stack traces, and when
+each rank last wrote output. Python stacks require py-spy on the host, or --watch-collectives. Kernel
+stacks require an agent with CAP_SYS_ADMIN. If a stack is unavailable, the dump says why.
 
-Ranks with equal stacks are shown once. The smallest group comes first, since it often holds up the others.` +
+Ranks with identical stacks are grouped. The smallest group comes first, because it is often the one
+that blocks the others.` +
 			worldsHelp,
 		Example: "  muster world dump train/1",
 		Args:    base.ExactArgs("a world or WORLD/RANK"),

@@ -16,7 +16,7 @@ func newWorldGet(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "get WORLD",
 		Short:   "Show the details of a world",
-		Long:    "Show the details of a world. The name of a job shows that job.",
+		Long:    "Show the details of a world. If you pass the name of a job, the command shows that job.",
 		Example: "  muster world get train",
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {

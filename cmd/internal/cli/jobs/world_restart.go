@@ -19,8 +19,8 @@ func newWorldRestart(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restart WORLD [--ranks R,R,… | --all]",
 		Short: "Restart ranks of a world",
-		Long: `Restart ranks of a world on the hosts that ran them, or on others if those are lost. The default is
-all ranks that have failed, expired or been stopped.
+		Long: `Restart ranks of a world on the same hosts, or on other hosts if the original ones are lost. By
+default, the command restarts all ranks that have failed, expired or been stopped.
 
 Ranks that are still running are stopped first. The command does not wait for the restart.` + worldsHelp,
 		Example: `  muster world restart eval

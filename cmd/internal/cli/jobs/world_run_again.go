@@ -16,11 +16,11 @@ import (
 func newWorldRunAgain(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "run-again WORLD",
-		Short: "Start an ended world again as it was",
-		Long: `Start an ended world again, as a new generation. It has the program, the settings, the labels, the
-secret variables and the team of the last one. The command does not wait for its ranks.
+		Short: "Rerun an ended world with the same settings",
+		Long: `Rerun an ended world as a new generation. It keeps the program, settings, labels, secret variables
+and team of the previous generation. The command does not wait for the ranks to start.
 
-The name or the number of a job repeats that job, as 'muster again' does.`,
+If you pass a job name or job number, the command resubmits that job, as 'muster again' does.`,
 		Example: "  muster world run-again eval",
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -20,8 +20,9 @@ func newWorldSignal(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "signal WORLD|WORLD/RANK SIGNAL",
 		Short: "Send a signal to the programs of a world",
-		Long: `Send a signal to the programs of a world that run on hosts, or to that of one rank. Each program gets
-it once, or not at all: if some have not, the command names their ranks and fails.` + worldsHelp,
+		Long: `Send a signal to the programs that the hosts run for a world, or to the program of a single rank.
+Each program receives the signal at most once. If some programs do not receive it, the command lists
+their ranks and fails.` + worldsHelp,
 		Example: `  muster world signal train USR1
   muster world signal train/3 USR2`,
 		Args: base.ExactArgs("one world or world/rank", "a signal"),

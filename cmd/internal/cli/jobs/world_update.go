@@ -46,25 +46,26 @@ func newWorldUpdate(c *base.Globals) *cobra.Command {
 	f := &worldUpdateFlags{}
 	cmd := &cobra.Command{
 		Use:   "update WORLD [-- PROGRAM ARGS…]",
-		Short: "Change the program of a world, its variables, its time limit or its priority",
-		Long: `Change the program of a world, or its variables. All ranks are asked to end, and start again on the
-same hosts. The world gets all its restarts again. A world that waits for hosts goes on waiting. To
+		Short: "Change a world's program, environment variables, time limit or priority",
+		Long: `Change a world's program or environment variables. All ranks are asked to exit, and then restart on the
+same hosts. The world's restart count is reset. A world that is waiting for hosts continues to wait. To
 change its GPUs, CPUs or memory, submit it again.
 
-The world keeps all that you do not name: its program, its other variables, also the secret ones, and
-the values of the other flags. A stored script stays as it was submitted, and another program gets the
-file of the host instead.
+Anything that you do not specify stays unchanged: the program, the other variables (including secret
+ones), and the values of the other flags. A stored script keeps the content that it was submitted with.
+If you specify a different program, it uses the file on the host instead of the stored script.
 
---time alone changes only the time limit, and restarts nothing. The limit includes the time that the
-world has run. Only an administrator may raise it so that a waiting world with a reservation starts
-later.
+If you specify only --time, the command changes the time limit without restarting any ranks. The limit
+includes the time that the world has already run. Only an administrator may raise the limit if that
+would delay a waiting world that has a reservation.
 
---priority restarts nothing either. With the name of an array or a job of roles, it changes all of its
-present and future worlds. Only an administrator may raise a priority above 0.
+Changing --priority does not restart any ranks either. For an array or a job with roles, the priority
+applies to all current and future worlds. Only an administrator may raise a priority above 0.
 
-WORLD may also be a job, or the number at the end of its name. For an array or a job of roles, the other
-changes apply to each world that exists now. A new program needs a job of one role. A change that restarts
-is refused while tasks or replicas have no world yet, since those would run as submitted.`,
+WORLD may also be a job name or job number. For an array or a job with roles, changes other than the
+priority apply only to the worlds that currently exist. You can change the program only if the job has a
+single role. A change that restarts ranks is rejected while some tasks or replicas do not have a world
+yet, because they would still run with the original settings.`,
 		Example: "  muster world update sweep -- sleep 2000\n  muster world update sweep --env LR=0.01\n  muster world update sweep --time 8h",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -79,14 +80,15 @@ is refused while tasks or replicas have no world yet, since those would run as s
 	}
 	f.program.Register(cmd)
 	cmd.Flags().VisitAll(showDefaultAsUnchanged)
-	cmd.Flags().Lookup("devices").Usage = "present number of GPUs for each rank, which an update cannot change (default: unchanged)"
-	flagdef.Words(cmd, &f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
+	cmd.Flags().Lookup("devices").Usage = "current number of GPUs per rank; an update cannot change it (default: unchanged)"
+	flagdef.Words(cmd, &f.unset, "unset-env", nil, "name of an environment variable to remove, which may be a secret variable; "+
+		"may be repeated")
 	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "",
-		"signal that asks the new program to end, such as USR1 (default: unchanged)")
+		"signal that asks the new program to exit, such as USR1 (default: unchanged)")
 	cmd.Flags().Var(&f.time, "time",
-		"limit of the running time over all attempts, such as 8h, or none (default: unchanged)")
+		"limit on the total running time of all attempts, such as 8h, or none (default: unchanged)")
 	flagdef.Int32(cmd, &f.priority, "priority", 0,
-		"priority in the queue and for preemption, higher first (default: unchanged)")
+		"priority for queueing and preemption; higher numbers go first (default: unchanged)")
 	return cmd
 }
 

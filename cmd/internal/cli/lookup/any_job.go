@@ -50,7 +50,7 @@ func NamesOrNumbers(cmd *cobra.Command, args []string) error {
 }
 
 // TargetHelp ends the help of the commands that use ParseTarget.
-const TargetHelp = "JOB is a job, its number, or a task or replica such as sweep-42-7 or 42_7."
+const TargetHelp = "JOB is a job name, a job number, or a task or replica such as sweep-42-7 or 42_7."
 
 // ParseTarget parses JOB or JOB/RANK. The job may be a number: see FullName.
 func ParseTarget(arg string) (name string, rank *uint32, err error) {

@@ -20,7 +20,7 @@ type Elastic struct {
 func (f *Elastic) Register(cmd *cobra.Command) {
 	f.given = cmd.Flags().Changed
 	flagdef.Duration(cmd, &f.growAfter, "grow-after", 0,
-		"time that a job with a range of sizes runs before it restarts to grow, if it reports no saves (default: 10m)",
+		"time that an elastic job runs before it restarts with more ranks, if it does not report checkpoints (default: 10m)",
 		sizeHelp.At(50), NotForShell.At(100))
 }
 

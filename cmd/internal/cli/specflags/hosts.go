@@ -22,10 +22,12 @@ type hostChoice struct {
 }
 
 func (f *hostChoice) register(cmd *cobra.Command) {
-	flagdef.Bool(cmd, &f.whole, "whole-hosts", false, "keep other jobs off the job's hosts, and give it all their GPUs",
+	flagdef.Bool(cmd, &f.whole, "whole-hosts", false, "use hosts exclusively: "+
+		"the job gets all of their GPUs, and no other job runs on them",
 		resourcesHelp.At(90), needsProgram)
 	flagdef.List(cmd, &f.only, "hosts", "",
-		"hosts that may run the job, such as gpu[01-04],big; with --distinct-hosts, a job that needs more gets these and any others",
+		"hosts that may run the job, such as gpu[01-04],big; "+
+			"with --distinct-hosts, a job that requires more hosts than are listed gets these hosts plus others",
 		resourcesHelp.At(100), needsProgram)
 	flagdef.List(cmd, &f.avoided, "avoid-hosts", "", "hosts that must not run the job, such as gpu[01-04],big",
 		resourcesHelp.At(110), needsProgram)

@@ -32,11 +32,11 @@ type imageFlags struct {
 
 func (f *imageFlags) register(cmd *cobra.Command) {
 	flagdef.TextOf(readImage)(cmd, &f.name, "image", "",
-		"image in which the program runs: its name in a registry, or a path such as ./train.sif; "+
-			"without a program, its entry point runs",
+		"container image to run the program in: a registry reference, or a path such as ./train.sif; "+
+			"if you omit the program, the image's entry point runs",
 		filesHelp.At(33))
 	flagdef.Names(cmd, &f.mounts, "mount", nil,
-		"path of the hosts that the program also sees in its image, as SOURCE[:TARGET][:ro]; may be repeated",
+		"host path to mount in the container, as SOURCE[:TARGET][:ro]; may be repeated",
 		filesHelp.At(36))
 }
 

@@ -19,9 +19,11 @@ type mailFlags struct{ types, users string }
 
 func (f *mailFlags) register(cmd *cobra.Command) {
 	flagdef.List(cmd, &f.types, "mail-type", "",
-		"occasions for a mail: BEGIN, END, FAIL (which includes a hang), REQUEUE, TIME_LIMIT or ALL; the servers need a relay",
+		"events that trigger an email: BEGIN, END, FAIL (which includes hangs), REQUEUE, TIME_LIMIT or ALL; "+
+			"requires a mail relay to be configured on the servers",
 		NotForShell.At(260))
-	flagdef.List(cmd, &f.users, "mail-user", "", "addresses that get the mail of --mail-type (default: yours)", NotForShell.At(270))
+	flagdef.List(cmd, &f.users, "mail-user", "", "email addresses to notify of the --mail-type events "+
+		"(default: your address)", NotForShell.At(270))
 }
 
 func (f *mailFlags) apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err error) {

@@ -29,18 +29,19 @@ func (f *Program) Register(cmd *cobra.Command) {
 	flagdef.Variables(cmd, &f.env, "env", nil, "environment variable NAME=value for the program; may be repeated",
 		basicsHelp.At(20), needsProgram)
 	flagdef.Names(cmd, &f.secrets, "secret-env", nil,
-		"name of a variable of your environment that the program gets, and that is stored encrypted; may be repeated",
+		"name of an environment variable to pass to the program and store encrypted; may be repeated",
 		needsProgram)
 	flagdef.TextOf(parse.ReadRemoteDirectory)(cmd, &f.cwd, "cwd", "",
-		"working directory of the program (default: that of the host agent)", filesHelp.At(20), needsProgram)
+		"working directory of the program (default: the host agent's working directory)", filesHelp.At(20), needsProgram)
 	flagdef.Choice(cmd, &f.ready, "ready", "start",
-		"event that makes a rank ready: start (of the program), or join (through the SDK)",
+		"event that marks a rank as ready: start (the program has started), or join (it has joined through the SDK)",
 		NotForShell.At(240), needsProgram)
 	flagdef.Uint32(cmd, &f.devices, "devices", 0,
-		"number of GPUs for each rank, which sees only its own in CUDA_VISIBLE_DEVICES; programs for torchrun need --gpus",
+		"number of GPUs per rank, where each rank sees only its own GPUs in CUDA_VISIBLE_DEVICES; "+
+			"use --gpus for programs written for torchrun",
 		resourcesHelp.At(40), needsProgram)
 	flagdef.Uint16(cmd, &f.masterPort, "master-port", 0,
-		"port of rank 0 for its peers (MASTER_PORT); 0 picks a free one", needsProgram)
+		"port on which the other ranks reach rank 0 (MASTER_PORT); 0 picks a free port", needsProgram)
 	flagdef.Var(cmd, &f.signalTo, "signal-to", signalToUsage, NotForShell.At(220), needsProgram)
 	flagdef.Bool(cmd, &f.mpi, "mpi", false, mpiUsage, NotForShell.At(260), needsProgram)
 }
@@ -117,17 +118,17 @@ func (f *Program) readSecrets() (secrets []*musterv1.SecretVariable, _ error) {
 func (f *Program) RegisterStartup(cmd *cobra.Command) {
 	f.image.register(cmd)
 	flagdef.Bool(cmd, &f.mpirun, "mpirun", false,
-		"run the program only as rank 0, and hold the other ranks for the processes that Open MPI's mpirun starts from there",
+		"run the program only on rank 0, and reserve the other ranks for the processes that it launches with Open MPI's mpirun",
 		NotForShell.At(270), needsProgram)
 	flagdef.Bool(cmd, &f.jax, "jax", false,
-		"set the variables with which jax.distributed.initialize() needs no arguments", needsProgram)
+		"set the environment variables that let you call jax.distributed.initialize() without arguments", needsProgram)
 	flagdef.Bool(cmd, &f.noTorchrun, "no-torchrun", false,
-		"leave out RANK, LOCAL_RANK and torchrun's other variables, for a program that starts its own workers",
+		"do not set RANK, LOCAL_RANK or the other torchrun variables; use this for a program that starts its own workers",
 		needsProgram)
 }
 
-const mpiUsage = "start the ranks as one job of MPICH, Intel MPI or MVAPICH; scripts and mpi4py need it " +
-	"(default: if the program is linked against one)"
+const mpiUsage = "start the ranks as a single MPICH, Intel MPI or MVAPICH job; required for scripts and mpi4py " +
+	"(default: on if the program is linked against one of these libraries)"
 
 // applyMPI sets Exec.Mpi only if --mpi was given, since hosts decide otherwise.
 func (f *Program) applyMPI(cmd *cobra.Command, exec *musterv1.Exec) {

@@ -26,23 +26,22 @@ type Resources struct {
 
 // Register declares the flags. defaultGPUs and defaultLimit describe two defaults in the help.
 func (f *Resources) Register(cmd *cobra.Command, defaultGPUs, defaultLimit string) {
-	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs for each rank; a rank also sees those of the job's other ranks on its host, "+
-		"so that LOCAL_RANK selects one as under torchrun (default: "+defaultGPUs+")",
+	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs per rank; "+
+		"as under torchrun, a rank sees all of the job's GPUs on its host and selects one by LOCAL_RANK (default: "+defaultGPUs+")",
 		resourcesHelp.At(10), ShortHelp.At(30), needsProgram)
-	flagdef.Var(cmd, &f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; "+
-		"a host with control groups confines the rank to them (default: "+defaultLimit+")",
+	flagdef.Var(cmd, &f.cpus, "cpus", "CPUs per rank, such as 4, 0.5 or 500m; enforced on hosts with cgroups (default: "+defaultLimit+")",
 		resourcesHelp.At(20), ShortHelp.At(40), needsProgram)
-	flagdef.Var(cmd, &f.memory, "memory", "memory for each rank, such as 16G; "+
-		"a host with control groups ends a rank that needs more (default: "+defaultLimit+")",
+	flagdef.Var(cmd, &f.memory, "memory", "memory per rank, such as 16G; hosts with cgroups kill a rank that exceeds it "+
+		"(default: "+defaultLimit+")",
 		resourcesHelp.At(30), ShortHelp.At(50), needsProgram)
-	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that each rank may have; "+
-		"a host with control groups ends a rank that needs more (default: that of the host)",
+	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "maximum number of processes and threads per rank; "+
+		"hosts with cgroups kill a rank that exceeds it (default: the host's limit)",
 		resourcesHelp.At(50), needsProgram)
 	flagdef.Var(cmd, &f.time, "time",
-		"limit of the running time over all attempts, such as 4h or 1-12:00:00 (default: "+defaultLimit+")",
+		"limit on the total running time of all attempts, such as 4h or 1-12:00:00 (default: "+defaultLimit+")",
 		timeHelp.At(10), ShortHelp.At(60), needsProgram)
 	flagdef.Text(cmd, &f.warn, "warn", "",
-		"signal that the programs get before the time limit, and how long before it, such as USR1@5m",
+		"signal to send before the time limit, and how far in advance to send it, such as USR1@5m",
 		timeHelp.At(20), NotForShell.At(80), needsProgram)
 }
 

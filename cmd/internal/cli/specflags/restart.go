@@ -32,37 +32,39 @@ type Restart struct {
 func (f *Restart) Register(cmd *cobra.Command) {
 	f.flags = cmd.Flags()
 	flagdef.Choice(cmd, &f.restart, "restart", "never",
-		"ranks to start again after a failure: never, rank (the failed one) or all",
+		"ranks to restart after a failure: never, rank (only the failed rank) or all",
 		failuresHelp.At(10), ShortHelp.At(70), NotForShell.At(120), needsProgram)
 	flagdef.Uint32(cmd, &f.maxRestarts, "max-restarts", 3,
-		"failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before",
+		"maximum number of restarts after failures; "+
+			"lost hosts do not count, and the count resets when the program progresses further than before",
 		failuresHelp.At(20), NotForShell.At(130), needsProgram, needsRestart)
 	flagdef.DurationOrNever(cmd, &f.window, "restart-window", 0,
-		"time for which a restart counts toward --max-restarts, such as 24h (default: no limit)",
+		"period during which a restart counts toward --max-restarts, such as 24h (default: no limit)",
 		failuresHelp.At(30), NotForShell.At(140), needsProgram, needsRestart)
-	flagdef.Text(cmd, &f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time",
+	flagdef.Text(cmd, &f.backoff, "backoff", "1s-5m", "initial and maximum delay before a restart; the delay doubles with each restart",
 		failuresHelp.At(40), NotForShell.At(150), needsProgram, needsRestart)
-	flagdef.List(cmd, &f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64",
+	flagdef.List(cmd, &f.giveUpOn, "give-up-on", "", "exit codes that fail the job without a restart, such as 2,64",
 		failuresHelp.At(50), NotForShell.At(160), needsProgram, needsRestart)
 	flagdef.Duration(cmd, &f.replaceAfter, "replace-after", 0,
-		"time to wait for a lost host before the job restarts without it, or fails (default: 0s with --restart, else 30s)",
+		"time to wait for a lost host to return before the job fails or restarts without it (default: 0s with --restart, otherwise 30s)",
 		failuresHelp.At(110), needsProgram)
 	flagdef.Duration(cmd, &f.finishWithin, "finish-within", 0,
-		"time for the other ranks to complete after the first one has (default: any)",
+		"time limit for the remaining ranks to complete after the first rank completes (default: no limit)",
 		timeHelp.At(60), NotForShell.At(110), needsProgram)
 	flagdef.ListOf(parse.ReadHangAfter)(cmd, &f.hangAfter, "hang-after", "",
-		"time without progress after which a rank counts as hung, or auto; other times for phases, such as 5m,start=20m,save=30m",
+		"time without progress after which a rank is considered hung, or auto; "+
+			"phases can have their own limits, as in 5m,start=20m,save=30m",
 		failuresHelp.At(90), NotForShell.At(190), needsProgram)
 	flagdef.Choice(cmd, &f.onHang, "on-hang", "report", "action when a rank hangs: report or restart",
 		failuresHelp.At(100), NotForShell.At(200), needsProgram)
 	flagdef.Bool(cmd, &f.watchCollectives, "watch-collectives", false,
-		"name the stuck and the slow rank of an unchanged PyTorch program; its collectives count as progress for --hang-after",
+		"identify stuck and slow ranks in an unmodified PyTorch program; its collective operations count as progress for --hang-after",
 		failuresHelp.At(105), NotForShell.At(205), needsProgram)
-	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "TERM", "signal that asks the program to end",
+	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "TERM", "signal that asks the program to exit",
 		NotForShell.At(210), needsProgram)
 	flagdef.Bool(cmd, &f.standby, "standby", false,
-		"park a second Python beside each rank, with its libraries imported, to become the rank at a restart; "+
-			"the first restart has no pause without --backoff",
+		"keep a spare Python process ready for each rank, with its libraries already imported, to take over at a restart; "+
+			"the first restart is immediate unless you specify --backoff",
 		failuresHelp.At(60), NotForShell.At(170), needsProgram)
 }
 

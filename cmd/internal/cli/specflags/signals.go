@@ -10,8 +10,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const signalToUsage = "receiver of the stop signal and of other signals: program, or group for its whole process group, " +
-	"as under torchrun (default: program; an update keeps the setting)"
+const signalToUsage = "target of the stop signal and other signals: " +
+	"program, or group for the program's whole process group, as under torchrun (default: program; an update keeps the current setting)"
 
 // signalTo is the value of --signal-to. It is 0 unless the flag was given.
 type signalTo musterv1.Exec_SignalTo

@@ -49,53 +49,59 @@ const submitDirVariable = "MUSTER_SUBMIT_DIR"
 func (f *Submit) Register(cmd *cobra.Command) {
 	f.world.Register(cmd)
 	flagdef.Text(cmd, &f.Name, "name", "",
-		"name of the job, in which %j stands for its number (default: that of the program, its script or the job file, with a number)",
+		"job name, in which %j is replaced by the job number "+
+			"(default: the name of the program, script or job file, followed by the job number)",
 		ShortHelp.At(10), basicsHelp.At(10), WholeJob)
 	flagdef.Path(cmd, &f.Upload, "upload", "",
-		"directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore",
+		"directory to upload as a snapshot for the program, excluding files that match .gitignore or .musterignore",
 		filesHelp.At(30), ShortHelp.At(110))
 	flagdef.Exports(cmd, &f.Export, "export", nil,
-		"variables that the program gets: ALL, NONE, or a list of NAME and NAME=value, also after ALL (default ALL)",
+		"environment variables to pass to the program: ALL, NONE, or a list of NAME and NAME=value items, which may start with ALL "+
+			"(default ALL)",
 		WholeJob)
 	flagdef.Bool(cmd, &f.Wait, "wait", false,
-		"print the output of the ranks until the job has ended, and exit with its code",
+		"print the output of the ranks until the job finishes, and exit with the job's exit code",
 		ShortHelp.At(120), basicsHelp.At(30), NotForShell.At(60), CommandLineOnly)
-	flagdef.Path(cmd, &f.file, "file,f", "", "job file in YAML or JSON, or - for standard input",
+	flagdef.Path(cmd, &f.file, "file,f", "", "job file in YAML or JSON, or - for stdin",
 		filesHelp.At(10), NotForShell.At(10), CommandLineOnly)
 	flagdef.List(cmd, &f.array, "array,a", "",
-		"indexes of tasks that each run the program, such as 1,3,5-9:2, or 0-9999%64 for 64 at once",
+		"task indexes for a job array, such as 1,3,5-9:2, or 0-9999%64 to run at most 64 tasks at a time",
 		sizeHelp.At(60), ShortHelp.At(80), NotForShell.At(20), WholeJob)
-	flagdef.Names(cmd, &f.after, "after", nil, "job or task that must complete first; may be repeated",
+	flagdef.Names(cmd, &f.after, "after", nil, "job or task that must complete successfully before this job starts; may be repeated",
 		orderHelp.At(10), ShortHelp.At(90), NotForShell.At(30), WholeJob)
 	flagdef.Names(cmd, &f.afterAny, "after-any", nil,
-		"job or task that must end first, with any outcome; may be repeated",
+		"job or task that must end, with any outcome, before this job starts; may be repeated",
 		orderHelp.At(20), NotForShell.At(40), WholeJob)
 	flagdef.Names(cmd, &f.afterFailure, "after-failure", nil,
-		"job or task that must first end without completing; may be repeated",
+		"job or task that must end unsuccessfully before this job starts; may be repeated",
 		orderHelp.At(23), NotForShell.At(43), WholeJob)
 	flagdef.Bool(cmd, &f.afterNamesakes, "after-namesakes", false,
-		"wait until your earlier jobs of the same name have ended; a final number, as in train-7, does not count",
+		"start only after your earlier jobs with the same name have ended; "+
+			"a trailing number, as in train-7, is ignored when names are compared",
 		orderHelp.At(26), NotForShell.At(46), WholeJob)
 	flagdef.Path(cmd, &f.logFile, "log-file", "",
-		"file on the host that also gets the output, such as logs/%x-%r.out: %x is the name, %j the number, %r the rank, %a the task",
+		"file on the host that receives a copy of the output, such as logs/%x-%r.out: "+
+			"%x is the job name, %j the job number, %r the rank, %a the task index",
 		filesHelp.At(40), ShortHelp.At(100), NotForShell.At(70))
 	flagdef.Path(cmd, &f.errorFile, "error-file", "",
-		"file on the host that gets the standard error instead of --log-file, with the same patterns",
+		"file on the host that receives stderr, which then does not go to --log-file; accepts the same patterns",
 		filesHelp.At(50), NotForShell.At(73))
 	flagdef.Bool(cmd, &f.storeScript, "store-script", false,
-		"store the command's script with the job, so that later edits have no effect and the hosts need not have it; "+
-			"the copy runs from another directory, so Python's sys.path lacks that of the script",
+		"store a copy of the script with the job, so that later edits have no effect and the hosts do not need the file; "+
+			"the copy runs from another directory, so the script's original directory is not in Python's sys.path",
 		filesHelp.At(60), NotForShell.At(76))
 	flagdef.Uint32(cmd, &f.requeues, "requeue-at-limit", 0,
-		"number of times that the job queues again at its time limit, with a fresh one",
+		"maximum number of times to requeue the job when it reaches its time limit; each requeue resets the limit",
 		timeHelp.At(30), NotForShell.At(90))
 	flagdef.Uint32(cmd, &f.maxFailed, "max-failed", 0,
-		"number of failed tasks after which an array is given up (default: no limit)",
+		"number of failed tasks after which the array is aborted (default: no limit)",
 		failuresHelp.At(70), NotForShell.At(50), WholeJob)
-	flagdef.Bool(cmd, &f.DryRun, "dry-run", false, "check and print what would be submitted, with your team's defaults if a cluster answers",
+	flagdef.Bool(cmd, &f.DryRun, "dry-run", false, "validate and print the job without submitting it; "+
+		"includes your team's defaults if the cluster is reachable",
 		CommandLineOnly)
-	cmd.Flags().Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
-	cmd.Flags().Lookup("procs").Usage = "total number of ranks; unlike in 'muster run', not per machine"
+	cmd.Flags().Lookup("cwd").Usage = "working directory of the program " +
+		"(default: your current directory, the job file's directory, or the uploaded copy with --upload)"
+	cmd.Flags().Lookup("procs").Usage = "total number of ranks (not the number per machine, as it is in 'muster run')"
 	base.DescribeDefault(cmd, "procs", "1")
 	_ = cmd.Flags().MarkHidden("open") // submit only refuses it, since it excludes a program
 }

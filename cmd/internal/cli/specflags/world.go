@@ -35,45 +35,46 @@ type World struct {
 }
 
 func (f *World) Register(cmd *cobra.Command) {
-	flagdef.Shape(cmd, &f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of ranks",
+	flagdef.Shape(cmd, &f.shape, "shape", "", "dimensions of the grid of ranks, such as 2,3; their product is the number of ranks",
 		sizeHelp.At(30))
 	flagdef.CountRange(cmd, &f.procs, "procs",
-		"total number of ranks, or MIN:MAX for as many as fit; unlike in 'muster run', not per machine",
+		"total number of ranks (not the number per machine, as it is in 'muster run'), or MIN:MAX for as many as fit",
 		sizeHelp.At(10), ShortHelp.At(20))
 	base.DescribeDefault(cmd, "procs", "none")
-	flagdef.Bool(cmd, &f.open, "open", false, "accept any number of procs", NotForShell.At(230))
+	flagdef.Bool(cmd, &f.open, "open", false, "allow any number of procs to join", NotForShell.At(230))
 	flagdef.Uint32(cmd, &f.procsPerHost, "procs-per-host", 0,
-		"number of ranks that run together on a host; such groups share a host only if too few hosts have room "+
-			"(default: one group on each host, with few hosts and equal groups if possible)", sizeHelp.At(20))
+		"number of ranks that run together on one host; these groups share a host only if too few hosts have free capacity "+
+			"(default: one group per host, with few hosts and equally sized groups if possible)", sizeHelp.At(20))
 	flagdef.Labels(cmd, &f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated",
 		resourcesHelp.At(60))
 	flagdef.Choices(cmd, &f.needs, "needs", nil,
-		"feature, such as fencing, that the agent of a host must have to run the program; may be repeated",
+		"feature that a host's agent must support to run the program, such as fencing; may be repeated",
 		resourcesHelp.At(80))
 	flagdef.Text(cmd, &f.same, "same", "",
 		"label, such as rack, that must have the same value on all hosts of the job", resourcesHelp.At(70))
 	flagdef.Int32(cmd, &f.priority, "priority", 0,
-		"which waiting job gets hosts first: the one with the greatest number; 'muster queue' shows the order",
+		"priority in the queue; jobs with a higher number get hosts first, and 'muster queue' shows the order",
 		orderHelp.At(30))
 	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value; may be repeated")
 	flagdef.Choice(cmd, &f.onFailure, "on-failure", "",
-		"action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)",
+		"what to do with the other ranks when one fails: stop or keep (default: stop if there is a program, otherwise keep)",
 		failuresHelp.At(80), NotForShell.At(180))
-	flagdef.Text(cmd, &f.address, "address", "", "address (scheme:rest) of ranks that join without their own",
+	flagdef.Text(cmd, &f.address, "address", "", "address (scheme:rest) for ranks that join without specifying an address",
 		NotForShell.At(250))
 	flagdef.Text(cmd, &f.notify, "notify", "", NotifyUsage)
 	f.mail.register(cmd)
 	flagdef.Var(cmd, &f.lease, "lease",
-		"silence after which a rank that has joined by itself expires (default: the cluster's setting)")
+		"time without a heartbeat after which a rank that joined by itself expires (default: the cluster's setting)")
 	flagdef.Var(cmd, &f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
 	flagdef.Var(cmd, &f.start, "start-timeout",
-		"time limit for the job to become live, from its creation (default: the cluster's setting, from when it has hosts)",
+		"time limit for the job to become live, counted from its creation "+
+			"(default: the cluster's setting, counted from when the job gets its hosts)",
 		timeHelp.At(50))
 	f.eviction.AllowNever = true
 	flagdef.Var(cmd, &f.eviction, "eviction",
-		"time that the job may be unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
+		"time that the job may stay unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
 	flagdef.Var(cmd, &f.delivery, "delivery-timeout",
-		"time limit for the delivery of an order (default: the cluster's setting)")
+		"timeout for delivering an order, such as to start or stop a rank (default: the cluster's setting)")
 	flagdef.Var(cmd, &f.procTimeout, "grace", WorldGraceUsage, timeHelp.At(40))
 	flagdef.Bool(cmd, &f.replace, "replace", false, "replace an ended job of the same name with a new generation",
 		WholeJob)
@@ -81,19 +82,19 @@ func (f *World) Register(cmd *cobra.Command) {
 	f.program.RegisterStartup(cmd)
 	f.restart.Register(cmd)
 	flagdef.Bool(cmd, &f.restart.requeue, "requeue", false,
-		"run the job again with a fresh time limit after a lost host, a preemption or 'muster requeue'; "+
-			"without --restart or --max-restarts, a crash still ends it",
+		"requeue the job with a fresh time limit after a lost host, a preemption or 'muster requeue'; "+
+			"a crash still ends the job unless you specify --restart or --max-restarts",
 		failuresHelp.At(15), NotForShell.At(125), needsProgram)
 	f.hosts.register(cmd)
 	f.elastic.Register(cmd)
-	f.resources.Register(cmd, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
+	f.resources.Register(cmd, "determined by the cluster setting unrequested-devices", "your team's default, or else no limit")
 	flagdef.Bool(cmd, &f.preemptible, "preemptible", false,
-		"let the job borrow beyond the quota of its team; it may be stopped for others, and then waits again",
+		"allow the job to exceed its team's quota; the job may then be preempted and returned to the queue",
 		orderHelp.At(40), needsProgram)
 	flagdef.Bool(cmd, &f.distinctHosts, "distinct-hosts", false, "never put two groups of --procs-per-host ranks on one host",
 		sizeHelp.At(40), needsProgram)
 	flagdef.Bool(cmd, &f.private, "private", false,
-		"show the output, stacks, command line and variables only to you and administrators, not to your team",
+		"hide the job's output, stacks, command line and environment variables from your team; only you and administrators can see them",
 		WholeJob, needsProgram)
 }
 
@@ -217,8 +218,7 @@ func (f *World) parsedShape(flags *pflag.FlagSet) (*musterv1.Shape, error) {
 }
 
 // WorldGraceUsage describes --grace of the commands that create worlds.
-const WorldGraceUsage = "time for each rank to exit before it is killed " +
-	"(default: the cluster's setting proc-timeout, initially 30s)"
+const WorldGraceUsage = "time for each rank to exit before it is killed (default: the cluster setting proc-timeout, initially 30s)"
 
 // NotifyUsage describes --notify of the commands that create worlds.
-const NotifyUsage = "URL that gets the events of the job by HTTP POST"
+const NotifyUsage = "webhook URL that receives the job's events by HTTP POST"

@@ -45,6 +45,6 @@ func NewPinImage() *cobra.Command {
 			return json.NewEncoder(cmd.OutOrStdout()).Encode(out)
 		},
 	}
-	flagdef.Bool(cmd, &withCredentials, "credentials", false, "also print your login for the registry")
+	flagdef.Bool(cmd, &withCredentials, "credentials", false, "also print your registry credentials")
 	return cmd
 }

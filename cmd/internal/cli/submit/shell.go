@@ -30,14 +30,17 @@ func NewShell(c *base.Globals) *cobra.Command {
 	f := &specflags.Submit{}
 	cmd := &cobra.Command{
 		Use:   "shell [flags]",
-		Short: "Open a shell on the pool, in your directory and with your environment",
-		Long: `Queue a job, and open a shell beside its rank 0. That is your $SHELL if the host has it. The job ends
-with the shell, with Ctrl-C during the wait, or about a minute after this command was cut off. You get
-a warning five minutes before the time limit, and before a planned drain, of which you also learn at once.
-A --timeout that you give limits the wait.
+		Short: "Open a shell on the pool, with your working directory and environment",
+		Long: `Submit a placeholder job to reserve resources, and open a shell in the environment of its rank 0. The
+shell is your $SHELL if the host has it. If you specify --timeout, it limits the wait for the job to
+start.
 
-The exit code is that of the shell, 124 at the time limit, or 93 if the job has ended otherwise, for
-example by a preemption or a restore. The job does not queue again.`,
+The job ends when you exit the shell, when you press Ctrl-C while waiting, or about a minute after this
+command loses its connection. You are warned five minutes before the time limit. If a drain of the host
+is scheduled, you are notified immediately, and again five minutes before the drain.
+
+The exit code is the shell's exit code, 124 if the job reaches its time limit, or 93 if the job ends for
+another reason, such as a preemption or a restore. The job is never requeued.`,
 		Example: `  muster shell --gpus 1 --time 2h
   muster shell --cpus 8 --memory 32G --dry-run | grep 'per rank'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -61,11 +64,11 @@ example by a preemption or a restore. The job does not queue again.`,
 	for _, flag := range specflags.NotForShell.Flags(cmd.Flags()) {
 		flag.Hidden = true
 	}
-	cmd.Flag("name").Usage = "name of the job, in which %j stands for its number (default: shell-%j)"
-	cmd.Flag("cwd").Usage = "working directory of the shell (default: yours, or the copy of --upload)"
-	cmd.Flag("image").Usage = "image in which the shell runs: its name in a registry, or a path such as ./train.sif"
-	cmd.Flag("time").Usage = "limit of the running time, such as 4h or 1-12:00:00 (default: that of your team, else 8h)"
-	cmd.Flag("preemptible").Usage = "let the job borrow beyond the quota of its team; it may be ended for others"
+	cmd.Flag("name").Usage = "job name, in which %j is replaced by the job number (default: shell-%j)"
+	cmd.Flag("cwd").Usage = "working directory of the shell (default: your current directory, or the uploaded copy with --upload)"
+	cmd.Flag("image").Usage = "container image to run the shell in: a registry reference, or a path such as ./train.sif"
+	cmd.Flag("time").Usage = "time limit, such as 4h or 1-12:00:00 (default: your team's default, or else 8h)"
+	cmd.Flag("preemptible").Usage = "allow the job to exceed its team's quota; the job may then be preempted"
 	return cmd
 }
 

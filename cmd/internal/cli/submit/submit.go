@@ -23,25 +23,30 @@ func New(c *base.Globals) *cobra.Command {
 	f := &specflags.Submit{}
 	cmd := &cobra.Command{
 		Use:   "submit [flags] (SCRIPT ARGS… | -f FILE | -- PROGRAM ARGS…)",
-		Short: "Run a program on the pool, in your directory and with your environment",
-		Long: `Queue a job, and print its name. As with sbatch, the program starts in your directory and gets your
-environment. Variables that describe your machine or your login stay behind, and so do those of
-Muster. The others are stored encrypted. The program also gets your umask and soft limits, unless
-you give '--export NONE'.
+		Short: "Run a program on the pool, with your working directory and environment",
+		Long: `Submit a job to the queue, and print its name. As with sbatch, the program starts in your current
+directory and inherits your environment variables, which are stored encrypted. Variables that describe
+your machine or login session are left out, as are Muster's own variables. The program also inherits
+your umask and soft resource limits, unless you specify '--export NONE'.
 
-A script needs no '--' before it, and no run bit. All words after it are its own arguments. Its
-lines with '#SBATCH' have no effect: 'muster sbatch' runs such a script as Slurm does.
+To submit a script, pass its path without '--'. The script does not have to be executable, and all
+arguments after it are passed to it. Its '#SBATCH' lines are ignored; use 'muster sbatch' to run a
+Slurm script.
 
-If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
-With --image, the program sees the files of that image, your directory and your home. A tag is looked
-up now, with your login of Docker, so the job keeps one image for life.
+If your directory is not available on the hosts, use --upload to send a snapshot of it. The program
+then starts in the uploaded copy.
 
-The keys of a job file are the names of these flags, and flags override the keys at its top.
-'muster jobs' lists your jobs, and 'muster cancel' stops them.
+With --image, the program runs in a container that also has your current and home directories. The
+image tag is resolved at submission, using your Docker credentials, so the job always runs the same
+image.
 
-With --wait, print the output of the ranks instead, and exit as 'muster run' does: with 0, the code of
-the first rank that failed, 93 if a machine was lost, or 124 at the time limit. Ctrl-C, or the end of a
---timeout that you have given, leaves the job running.`,
+The keys in a job file have the same names as these flags. Flags override the file's top-level keys.
+Use 'muster jobs' to list your jobs, and 'muster cancel' to stop them.
+
+With --wait, the command prints the output of the ranks instead of the job name. As with 'muster run',
+the exit code is then 0 on success, the exit code of the first rank that failed, 93 if a machine was
+lost, or 124 if the job reached its time limit. If you press Ctrl-C, or a --timeout that you specified
+expires, the job keeps running.`,
 		Example: `  muster submit --procs 16 --gpus 1 --time 12h --restart all -- python3 train.py
   muster submit --wait --upload . -- python3 eval.py
   muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh
