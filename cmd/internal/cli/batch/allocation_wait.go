@@ -26,7 +26,7 @@ const (
 	errBusy         slurm.Message = "Requested nodes are busy"
 )
 
-var errGone = errors.New("it was deleted, or a state without it was restored")
+var errGone = errors.New("it was deleted, or the cluster was restored from a backup without it")
 
 // acquire waits for the nodes, and begins to hold them.
 func (a *allocation) acquire(ctx context.Context) error {
@@ -107,7 +107,7 @@ func (a *allocation) announceWait(ctx context.Context) error {
 	takesSteps := func(h *musterv1.HostView) bool { return slices.Contains(h.GetSpec().GetFeatures(), slurm.FeatureSrun) }
 	isWholePool := len(pool.Hosts) > 0 && pool.NextPageToken == ""
 	if isWholePool && !slices.ContainsFunc(pool.Hosts, takesSteps) {
-		return errors.New("all hosts have --no-exec, or an agent of an older release; use sbatch, or ask an operator")
+		return errors.New("all hosts have --no-exec, or run an older agent; use sbatch, or ask an operator")
 	}
 	if a.immediate > 0 {
 		return nil

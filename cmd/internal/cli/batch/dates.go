@@ -43,7 +43,7 @@ func (k *call) noteTimeFormat() {
 	format := os.Getenv(timeFormatVariable)
 	isWord := format == "" || format == "standard" || format == "relative"
 	if !isWord && !isTimePattern(format) {
-		k.notef("%s=%.80q has no effect: give standard, relative, or a format of strftime of at most %d bytes",
+		k.notef("%s=%.80q has no effect: use standard, relative, or a strftime format of at most %d bytes",
 			timeFormatVariable, format, maxTimeFormat)
 	}
 }

@@ -77,7 +77,7 @@ func parseJobIDs(lists []string) (ids []jobID, _ error) {
 		}
 		for _, entry := range entries {
 			if strings.Contains(entry, ".") {
-				return nil, fmt.Errorf("%w: %.80q; Muster keeps no record of steps, so name the job", slurm.ErrNoJob, entry)
+				return nil, fmt.Errorf("%w: %.80q; Muster keeps no record of steps, so specify the job instead", slurm.ErrNoJob, entry)
 			}
 			id, err := parseJobID(entry)
 			if err != nil {

@@ -74,7 +74,7 @@ func (k *call) newJobQuery(idLists []string) (q *jobQuery, err error) {
 // --clusters that names another cluster.
 func (k *call) checkQuery() error {
 	if s, ok := k.given.Last("clusters"); ok && s.Value != "all" && s.Value != clusterName {
-		k.notef("--clusters has no effect: there is one cluster, which --servers chooses")
+		k.notef("--clusters has no effect: Muster uses a single cluster, which you select with --servers")
 	}
 	k.noteTimeFormat()
 	return cmp.Or(k.check(k.given), k.checkJSONLayout())

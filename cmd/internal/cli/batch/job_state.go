@@ -60,7 +60,7 @@ func parseStates(names []string) (states []jobState, _ error) {
 		case slices.Contains(strings.Fields(otherStates), name):
 			states = append(states, jobState{name: name})
 		default:
-			return nil, fmt.Errorf("%w: %.80q; give one such as PENDING, R or all", slurm.ErrJobState, given)
+			return nil, fmt.Errorf("%w: %.80q; specify a state such as PENDING, R or all", slurm.ErrJobState, given)
 		}
 	}
 	return states, nil

@@ -146,7 +146,7 @@ func parseWidth[R any](text string) (c column[R], _ error) {
 	digits := strings.TrimSuffix(text, rest)
 	width, err := strconv.Atoi(cmp.Or(digits, "0"))
 	if err != nil || width > maxWidth {
-		return c, fmt.Errorf("the width %.20s is too great: give at most %d", digits, maxWidth)
+		return c, fmt.Errorf("the width %.20s is too large: specify at most %d", digits, maxWidth)
 	}
 	return column[R]{width: width, alignsRight: hasDot, suffix: rest}, nil
 }

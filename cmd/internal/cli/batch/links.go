@@ -31,10 +31,12 @@ func newLinks(c *base.Globals) *cobra.Command {
 ` + strings.Join(slurm.Commands, ", ") + `.
 If the directory is in their PATH, scripts and tools that call Slurm then use Muster.
 
-The command never overwrites a file. If another file already has one of these names, no links are created. The exceptions are ` + strings.Join(optionalLinks, ", ") + ` (existing files with these
-names are skipped). sshare only prints the name of the closest Muster command.
+The command never overwrites a file. If another file already has one of these names, no links are
+created. The exceptions are ` + strings.Join(optionalLinks, ", ") + `, which are skipped if they exist.
+sshare only prints the name of the closest Muster command.
 
-These commands are always available inside sbatch, salloc and srun jobs. They are also available in 'muster shell' if they are available where you run it.`,
+These commands are always available inside sbatch, salloc and srun jobs. They are also available in
+'muster shell' if they are available where you run it.`,
 		Example: "  muster links slurm-bin",
 		Args:    base.ExactArgs("one directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -85,7 +87,8 @@ func createLinks(program, dir string) ([]string, error) {
 		case err != nil:
 			return nil, err
 		case !isSameFile(link, program) && !slices.Contains(optionalLinks, name):
-			return nil, fmt.Errorf("no link was created: %s exists, and is not this program; remove it, or give another directory", link)
+			return nil, fmt.Errorf("no link was created: %s exists, and is not this program; "+
+				"remove it, or choose another directory", link)
 		}
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {

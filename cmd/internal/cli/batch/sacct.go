@@ -43,9 +43,9 @@ func sacctOptions() slurm.Options {
 			S|starttime= E|endtime= X|allocations n|noheader p|parsable P|parsable2 b|brief l|long o|format|fields=
 			delimiter= units= noconvert e|helpformat h|help M|clusters= L|allclusters local q|qos= json[=]`),
 		slurm.Site("v|verbose federation D|duplicates"),
-		slurm.Refused("g|gid|group= W|wckeys= i|nnodes= I|ncpus= k|timelimit-min= K|timelimit-max=", "select by -u, -r, -A or --name"),
+		slurm.Refused("g|gid|group= W|wckeys= i|nnodes= I|ncpus= k|timelimit-min= K|timelimit-max=", "filter with -u, -r, -A or --name"),
 		slurm.Refused("T|truncate", "'muster usage --since' counts only the time within a period"),
-		slurm.Refused("B|batch-script env-vars", "'scontrol show job' names the script"),
+		slurm.Refused("B|batch-script env-vars", "'scontrol show job' shows the script's name"),
 		slurm.Works("expand-patterns").Unabbreviated(),
 		slurm.Refused("array", "'squeue -r' lists each waiting element").Unabbreviated(),
 		slurm.Refused("yaml[=]", "use --json"),
@@ -61,7 +61,7 @@ const (
 
 func runSacct(k *call) error {
 	if len(k.args) > 0 {
-		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
+		return fmt.Errorf("unrecognized argument %.80q: specify jobs with -j 7,8", k.args[0])
 	}
 	idLists, namesBatchStep := withoutSteps(valuesOf(k.given, "jobs"))
 	q, err := k.newJobQuery(idLists)
@@ -161,7 +161,7 @@ func newAccountReport(k *call) (report *accountReport, err error) {
 	report.isJSON = k.given.Has("json")
 	unit := strings.ToUpper(k.given.Value("units"))
 	if len(unit) > 1 || !strings.Contains(sizeUnits, unit) {
-		return nil, fmt.Errorf("--units %.80q: give K, M, G, T or P", unit)
+		return nil, fmt.Errorf("--units %.80q: use K, M, G, T or P", unit)
 	}
 	formats := valuesOf(k.given, "format")
 	switch {
@@ -181,12 +181,12 @@ func parseAccountFormat(all []column[*jobRow], format string) (columns []column[
 		name, width, hasWidth := strings.Cut(item, "%")
 		named := columnsNamed(all, strings.ToLower(name))
 		if named == nil {
-			return nil, fmt.Errorf("%w: %.80q; check its spelling, or give ALL to see each field", slurm.ErrField, name)
+			return nil, fmt.Errorf("%w: %.80q; check its spelling, or use ALL to see every field", slurm.ErrField, name)
 		}
 		n, err := strconv.Atoi(width)
 		isValidWidth := err == nil && n != 0 && n >= -maxWidth && n <= maxWidth
 		if hasWidth && !isValidWidth {
-			return nil, fmt.Errorf("field %.80q: give a width from 1 to %d, as in Account%%30", item, maxWidth)
+			return nil, fmt.Errorf("field %.80q: specify a width from 1 to %d, as in Account%%30", item, maxWidth)
 		}
 		for _, c := range named {
 			if hasWidth {

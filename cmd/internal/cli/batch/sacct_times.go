@@ -94,7 +94,7 @@ func midnightOf(t time.Time) time.Time {
 	return time.Date(t.Year(), t.Month(), t.Day(), 0, 0, 0, 0, t.Location())
 }
 
-var errMoment = fmt.Errorf("%w; give YYYY-MM-DD[THH:MM[:SS]], MM/DD[/YY], HH:MM, today or now-2days", slurm.ErrTime)
+var errMoment = fmt.Errorf("%w; use YYYY-MM-DD[THH:MM[:SS]], MM/DD[/YY], HH:MM, today or now-2days", slurm.ErrTime)
 
 // parseMoment reads a time in one of Slurm's forms.
 func parseMoment(text string, now time.Time) (time.Time, error) {

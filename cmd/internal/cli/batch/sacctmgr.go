@@ -111,11 +111,12 @@ func unabbreviated(text, words string) string {
 func parseAssociationQuery(words []string, withAssociations bool) (*associationQuery, error) {
 	const entities = "users accounts associations qos clusters"
 	if len(words) < 2 || unabbreviated(words[0], "list show") == "" {
-		return nil, errors.New("it only lists your accounts, as in 'sacctmgr show associations'; 'muster team' changes teams and their limits")
+		return nil, errors.New("this command only lists your accounts, as in 'sacctmgr show associations'; " +
+			"use 'muster team' to change teams and their limits")
 	}
 	q := &associationQuery{entity: unabbreviated(words[1], entities), filters: map[string][]string{}}
 	if q.entity == "" {
-		return nil, fmt.Errorf("cannot list %.80q: give one of %s, or see 'muster team'", words[1], entities)
+		return nil, fmt.Errorf("cannot list %.80q: specify one of %s, or see 'muster team'", words[1], entities)
 	}
 	for _, word := range words[2:] {
 		key, value, hasValue := strings.Cut(strings.ToLower(word), "=")
@@ -129,7 +130,7 @@ func parseAssociationQuery(words []string, withAssociations bool) (*associationQ
 		}
 		switch key = unabbreviated(key, "format names partitions "+entities); key {
 		case "":
-			return nil, fmt.Errorf("unknown condition %.80q: give user=, account=, name= or format=", word)
+			return nil, fmt.Errorf("unknown condition %.80q: use user=, account=, name= or format=", word)
 		case "format":
 			q.format += "," + value
 		case "names":

@@ -56,7 +56,7 @@ func runSalloc(k *call) (err error) {
 	if setting, isGiven := given.Last("kill-command"); isGiven {
 		s.killSignal = syscall.Signal(specflags.ParseSignal(cmp.Or(setting.Value, "TERM")))
 		if s.killSignal == 0 {
-			return setting.Errorf("there is no such signal: give a name such as HUP")
+			return setting.Errorf("there is no such signal: specify a name such as HUP")
 		}
 	}
 	name := "interactive" // Lightning knows by this name that it must start its own workers

@@ -83,7 +83,8 @@ func runSbatch(k *call) error {
 func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 	if wrap, isGiven := k.given.Last("wrap"); isGiven {
 		if len(k.args) > 0 {
-			return "", slurm.Script{}, wrap.Errorf("it excludes a script and arguments: put %.80q inside its quotes", k.args[0])
+			return "", slurm.Script{}, wrap.Errorf("it cannot be combined with a script or arguments: "+
+				"put %.80q inside its quotes", k.args[0])
 		}
 		return "wrap", slurm.WrapScript(wrap.Value), nil
 	}

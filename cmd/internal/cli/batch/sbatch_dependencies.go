@@ -37,7 +37,8 @@ func (s *submission) findDependencies(
 		case name == "":
 			s.notef("there is no job %s, so this one does not wait for it", d.Job)
 		case other != 0 && other != generation:
-			return nil, nil, fmt.Errorf("--dependency: %d and %d are two runs of job %s: name one of them", other, generation, name)
+			return nil, nil, fmt.Errorf("--dependency: %d and %d are two runs of job %s: "+
+				"specify only one of them", other, generation, name)
 		default:
 			generations[name] = generation
 			words = append(words, flags[d.Kind], name)
@@ -68,11 +69,12 @@ func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Depend
 	case err != nil:
 		return "", 0, err
 	case isInDoubt && d.Kind != slurm.AfterAny:
-		return "", 0, fmt.Errorf("the outcome of %.80s is no longer kept, or is not yours to see: name its array, or omit it", d.Job)
+		return "", 0, fmt.Errorf("the outcome of %.80s is no longer kept, or you do not have permission to see it: "+
+			"specify its array, or omit it", d.Job)
 	case job == nil:
 		return "", 0, nil
 	case id.ranges != nil && !isElement:
-		return "", 0, fmt.Errorf("%w: %.80q; name the whole array, or one element", slurm.ErrNoJob, d.Job)
+		return "", 0, fmt.Errorf("%w: %.80q; specify the whole array, or one element", slurm.ErrNoJob, d.Job)
 	case !isElement || job.OnlyHistory:
 		return job.Job, job.Generation, nil
 	}

@@ -37,7 +37,7 @@ func (s *submission) imageFlags(musterLines []string) (words []string, _ error) 
 
 func (s *submission) checkWithoutImage() error {
 	if setting, isGiven := s.given.Last("container-name"); isGiven {
-		return setting.Errorf("no container outlasts its job: add --container-image")
+		return setting.Errorf("containers do not persist between jobs: add --container-image")
 	}
 	if s.batch.Container.HasDetails() {
 		s.notef("warning: without --container-image, the options --container-* apply only to steps that have an image")

@@ -102,7 +102,7 @@ func (s *submission) requeues(words []string) bool {
 			continue
 		}
 		if !flags.AllowsRequeue() {
-			s.notef("warning: %v", setting.Errorf("it has no effect beside this '#MUSTER --restart': omit that, or give it the value all"))
+			s.notef("warning: %v", setting.Errorf("it has no effect with this '#MUSTER --restart': remove that flag, or set it to all"))
 		}
 		break
 	}

@@ -88,7 +88,7 @@ func (s *submission) musterLines() (words []string, _ error) {
 	for _, line := range s.script.Muster {
 		_, cmd, err := parseAsSubmit(line.Words, io.Discard)
 		if err == nil && cmd.Flags().NArg() > 0 {
-			err = fmt.Errorf("%.80q is no flag of 'muster submit'", cmd.Flags().Arg(0))
+			err = fmt.Errorf("%.80q is not a flag of 'muster submit'", cmd.Flags().Arg(0))
 		}
 		cmd.Flags().Visit(func(flag *pflag.Flag) {
 			if slices.Contains(strings.Fields(notInMusterLines), flag.Name) {

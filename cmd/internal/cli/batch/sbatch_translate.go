@@ -82,9 +82,9 @@ func (s *submission) checkTexts() error {
 	for name := range strings.FieldsSeq(names) {
 		switch setting, _ := s.given.Last(name); {
 		case !utf8.ValidString(setting.Value):
-			return setting.Errorf("that is not UTF-8: save the script in that encoding")
+			return setting.Errorf("the value is not UTF-8: save the script as UTF-8")
 		case len(setting.Value) > maxName:
-			return setting.Errorf("give at most %d bytes", maxName)
+			return setting.Errorf("use at most %d bytes", maxName)
 		}
 	}
 	if i := slices.IndexFunc(s.command, func(word string) bool { return !utf8.ValidString(word) }); i >= 0 {
@@ -170,7 +170,7 @@ func (s *submission) readTimes() (err error) {
 	}
 	signal := specflags.ParseSignal(warning.Signal)
 	if signal == 0 {
-		return setting.Errorf("there is no such signal: give a name such as USR1")
+		return setting.Errorf("there is no such signal: specify a name such as USR1")
 	}
 	before := max(warning.Before, time.Second)
 	if s.limit != 0 {

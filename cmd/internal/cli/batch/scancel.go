@@ -41,7 +41,7 @@ func scancelOptions() slurm.Options {
 		slurm.Works(`u|user= me n|name|jobname= t|states= p|partition= A|account= q|qos= w|nodelist=
 			s|signal= b|batch f|full Q|quiet v|verbose h|help M|clusters= ctld`),
 		slurm.Site("H|hurry sibling="),
-		slurm.Refused("R|reservation= wckey=", "select by -p, -A or -n"),
+		slurm.Refused("R|reservation= wckey=", "filter with -p, -A or -n"),
 		slurm.Refused("i|interactive", "'muster cancel' asks before it stops several jobs"),
 	)
 }
@@ -99,7 +99,7 @@ func newCancellation(k *call) (*cancellation, error) {
 	}
 	filters := []string{"user", "me", "name", "states", "partition", "account", "qos", "nodelist"}
 	if !slices.ContainsFunc(filters, k.given.Has) && q.ids == nil {
-		return nil, fmt.Errorf("%w: give an id, or an option such as --me or --name", slurm.ErrNoSelection)
+		return nil, fmt.Errorf("%w: specify an id, or an option such as --me or --name", slurm.ErrNoSelection)
 	}
 	c := &cancellation{call: k, query: q}
 	switch {

@@ -53,9 +53,9 @@ func runScontrol(k *call) error {
 		return err
 	}
 	if len(k.args) == 0 {
-		return errors.New("there is no interactive mode: give a command, such as 'show job'")
+		return errors.New("there is no interactive mode: specify a command, such as 'show job'")
 	}
-	advice := "it has show, requeue, update and ping"
+	advice := "use show, requeue, update or ping"
 	switch verb, args := strings.ToLower(k.args[0]), k.args[1:]; verb {
 	case "show", "sho", "sh":
 		return k.show(args)
@@ -77,7 +77,7 @@ func runScontrol(k *call) error {
 	case "reboot":
 		advice = "use 'muster drain'"
 	}
-	return fmt.Errorf("invalid keyword: %.80s: Muster does not have that; %s", k.args[0], advice)
+	return fmt.Errorf("invalid keyword: %.80s: Muster does not support it; %s", k.args[0], advice)
 }
 
 var errNoJSON = errors.New("only 'show job' has --json: omit it, or use 'muster hosts -o json' or 'muster status -o json'")
@@ -104,7 +104,7 @@ type rowChange func(context.Context, *client.Cluster, *jobRow) error
 func (k *call) changeJobs(idLists []string, change rowChange) error {
 	ids, err := parseJobIDs(idLists)
 	if err != nil || ids == nil {
-		return cmp.Or(err, errors.New("give the id of a job"))
+		return cmp.Or(err, errors.New("specify a job id"))
 	}
 	var failure error
 	report := func(id jobID, err error) {
@@ -257,7 +257,7 @@ func (k *call) updateJob(words []string) error {
 				"and for State=RESUME 'muster uncordon HOST'")
 		default:
 			return fmt.Errorf("cannot update %.80s, only the TimeLimit of a JobId; "+
-				"see 'muster world update' and 'muster job scale', or submit it again for other GPUs, CPUs or memory", key)
+				"see 'muster world update' and 'muster job scale', or resubmit the job to change its GPUs, CPUs or memory", key)
 		}
 	}
 	newLimit, err := parseNewLimit(limit)
@@ -295,7 +295,7 @@ func parseNewLimit(text string) (func(time.Duration) (time.Duration, error), err
 		case !adds && !subtracts:
 			return change, nil
 		case old == 0 || old+change <= 0:
-			return 0, errors.New("there is no such time limit to change; give TimeLimit without a sign")
+			return 0, errors.New("the job has no time limit, or the new limit would not be positive; specify TimeLimit without a sign")
 		}
 		return old + change, nil
 	}, err

@@ -22,7 +22,7 @@ import (
 // show runs `scontrol show ENTITY [NAME]`, which may also be written ENTITY=NAME.
 func (k *call) show(args []string) error {
 	if len(args) == 0 {
-		return errors.New("give what to show: hostnames, hostlist, job, node, partition or config")
+		return errors.New("specify what to show: hostnames, hostlist, job, node, partition or config")
 	}
 	entity, name, hasName := strings.Cut(args[0], "=")
 	names := args[1:]
@@ -54,7 +54,8 @@ func (k *call) show(args []string) error {
 			formatStamp(time.Now(), ""), clusterName, int(minJobAge.Seconds()), slurm.Version)
 		return err
 	}
-	return fmt.Errorf("invalid entity:%.80s for keyword:show; Muster has hostnames, hostlist, job, node, partition and config", entity)
+	return fmt.Errorf("invalid entity:%.80s for keyword:show; "+
+		"Muster supports hostnames, hostlist, job, node, partition and config", entity)
 }
 
 // configRecord has the settings that clients probe for. Toil derives the pause between its polls
@@ -96,7 +97,7 @@ func (k *call) showHostNames(lists []string) error {
 	if len(lists) > 0 {
 		list = lists[0]
 	} else if list == "" {
-		k.notef("error: host list is empty: give one, or run this inside a job")
+		k.notef("error: host list is empty: specify one, or run this inside a job")
 		return nil // Slurm's exit code is 0, too
 	}
 	hosts, err := expandHostLists(list)
@@ -117,7 +118,7 @@ var commentInHostFile = regexp.MustCompile(`#[^\r\n]*`)
 // showHostList folds a list, or the content of the file that an absolute path names.
 func (k *call) showHostList(lists []string, sorts bool) error {
 	if len(lists) == 0 {
-		return errors.New("give the hosts, such as gpu1,gpu2, or the absolute path of a file with them")
+		return errors.New("specify the hosts, such as gpu1,gpu2, or the absolute path of a file that lists them")
 	}
 	list := lists[0]
 	if strings.HasPrefix(list, "/") {

@@ -36,7 +36,7 @@ func runSeff(k *call) error {
 	jobs, _ := withoutSteps(k.args)
 	ids, err := parseJobIDs(jobs)
 	if err != nil || ids == nil {
-		return errors.Join(err, fmt.Errorf("%.80q is not the id of a job: give one that 'sacct' lists, such as 7 or 7_3", k.args[0]))
+		return errors.Join(err, fmt.Errorf("%.80q is not the id of a job: specify one that 'sacct' lists, such as 7 or 7_3", k.args[0]))
 	}
 	q := &jobQuery{ids: ids, endedWithin: unlimited, details: true}
 	return k.connectForJobs(ids, func(ctx context.Context, cluster *client.Cluster) error {
@@ -105,7 +105,7 @@ func (r *jobRow) printMemoryEfficiency(t *render.Buffer) {
 	t.Line("Memory Utilized: %s", decimalSize(float64(r.peakMemory)))
 	limit := float64(r.memory()) / float64(r.ranks())
 	if limit == 0 {
-		t.Line("Memory Efficiency: not available, since the job has asked for no memory")
+		t.Line("Memory Efficiency: not available, since the job did not request memory")
 		return
 	}
 	t.Line("Memory Efficiency: %.2f%% of %s", percent(float64(r.peakMemory), limit), decimalSize(limit))
@@ -115,7 +115,8 @@ func (r *jobRow) printMemoryEfficiency(t *render.Buffer) {
 func (r *jobRow) printGPUEfficiency(ctx context.Context, t *render.Buffer, cluster *client.Cluster) {
 	var busySum, points, peakBytes float64
 	for _, w := range r.worlds {
-		stats, _ := cluster.Stats(ctx, &musterv1.StatsRequest{World: w.World, Generation: w.Generation}) // the line below says so
+		// An error leaves this world without samples. If no world has any, the output says "not available".
+		stats, _ := cluster.Stats(ctx, &musterv1.StatsRequest{World: w.World, Generation: w.Generation})
 		for _, curve := range stats.GetCurves() {
 			for i, median := range curve.Median {
 				switch {

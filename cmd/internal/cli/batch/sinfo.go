@@ -46,7 +46,7 @@ func sinfoOptions() slurm.Options {
 
 func runSinfo(k *call) error {
 	if len(k.args) > 0 {
-		return fmt.Errorf("unrecognized argument %.80q: name hosts with -n, or partitions with -p", k.args[0])
+		return fmt.Errorf("unrecognized argument %.80q: specify hosts with -n, or partitions with -p", k.args[0])
 	}
 	if err := k.checkQuery(); err != nil {
 		return err
@@ -159,7 +159,7 @@ func selectHosts(given slurm.Settings, hosts hostGroup) (selected hostGroup, err
 		meant, ok := hostStateFilters()[strings.ToLower(name)]
 		if !ok {
 			known := slices.Sorted(maps.Keys(hostStateFilters()))
-			return nil, fmt.Errorf("%w: %.80q; give one of %s", slurm.ErrNodeState, name, strings.Join(known, " "))
+			return nil, fmt.Errorf("%w: %.80q; use one of %s", slurm.ErrNodeState, name, strings.Join(known, " "))
 		}
 		states = append(states, meant...)
 	}

@@ -40,9 +40,9 @@ func squeueOptions() slurm.Options {
 			h|noheader l|long r|array S|sort= o|format= O|Format= start a|all hide local M|clusters=
 			q|qos= json[=] helpformat helpFormat`),
 		slurm.Works("only-job-state expand-patterns").Unabbreviated(),
-		slurm.Refused("notme", "name the other users with -u").Unabbreviated(),
+		slurm.Refused("notme", "list the other users with -u").Unabbreviated(),
 		slurm.Site("v|verbose federation sibling noconvert array-unique"),
-		slurm.Refused("R|reservation= L|licenses=", "select by -p, -A or -n"),
+		slurm.Refused("R|reservation= L|licenses=", "filter with -p, -A or -n"),
 		slurm.Refused("s|steps[=]", "'muster ps JOB' lists the ranks of a job"),
 		slurm.Refused("i|iterate=", "use 'muster jobs --watch'"),
 		slurm.Refused("yaml[=]", "use --json"),
@@ -66,7 +66,7 @@ type queueReport struct {
 
 func runSqueue(k *call) error {
 	if len(k.args) > 0 {
-		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
+		return fmt.Errorf("unrecognized argument %.80q: specify jobs with -j 7,8", k.args[0])
 	}
 	if k.asksForFields() {
 		return queueFields().printHelp(k)

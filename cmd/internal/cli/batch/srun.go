@@ -54,7 +54,7 @@ func runSrun(k *call) error {
 		return err
 	}
 	if len(k.args) == 0 {
-		return cmp.Or(k.check(k.given), errors.New("no command is given: write srun [OPTIONS] PROGRAM [ARGS…]"))
+		return cmp.Or(k.check(k.given), errors.New("no command specified: use srun [OPTIONS] PROGRAM [ARGS…]"))
 	}
 	id := os.Getenv(slurm.AllocationVariable)
 	isInAllocation := id != "" && id == os.Getenv("SLURM_JOB_ID")

@@ -39,7 +39,7 @@ func readJobFile(path string, stdin io.Reader) (*jobFile, error) {
 	name := path
 	switch path {
 	case "":
-		return nil, parse.Usagef("--file is empty: give a job file, or - for standard input")
+		return nil, parse.Usagef("--file is empty: specify a job file, or - for stdin")
 	case "-":
 		name = "standard input"
 		text, err = smallfile.ReadAll(stdin, name)
@@ -75,7 +75,7 @@ func parseJobFile(name, text string) (*jobFile, error) {
 		return nil, root.Errorf("begin a comment with #, not with //")
 	}
 	if root.Kind != parse.Mapping {
-		return nil, root.Errorf(`this is no job file; give YAML or JSON with keys, such as "command: python3 train.py"`)
+		return nil, root.Errorf(`this is not a job file; use YAML or JSON with keys, such as "command: python3 train.py"`)
 	}
 	file := &jobFile{Place: parse.Place{File: name}}
 	var jobItems []parse.Value
@@ -101,7 +101,7 @@ func readRoles(all parse.Value) (roles []jobRole, err error) {
 	case all.Kind != parse.Mapping || len(all.Items) == 0:
 		return nil, all.Errorf(`roles: give a mapping from names to roles, such as "trainer: {command: python3 train.py}"`)
 	case len(all.Items) > fsm.MaxRoles:
-		return nil, all.Errorf("the job has %d roles: at most %d; use replicas, or an array", len(all.Items), fsm.MaxRoles)
+		return nil, all.Errorf("the job has %d roles: at most %d are allowed; use replicas, or an array", len(all.Items), fsm.MaxRoles)
 	}
 	for _, item := range all.Items {
 		if item.Kind != parse.Mapping && item.Kind != parse.Null {
@@ -182,11 +182,11 @@ func pairTexts(mapping parse.Value) (texts []string, err error) {
 		text, err := scalarText(fmt.Sprintf("%s %.80q", mapping.Key, item.Key), item)
 		switch {
 		case strings.Contains(item.Key, "="):
-			return nil, item.Errorf(`%s: a name has "="; write NAME: value, or a list of NAME=value`, mapping.Key)
+			return nil, item.Errorf(`%s: a name contains "="; write NAME: value, or a list of NAME=value`, mapping.Key)
 		case err != nil:
 			return nil, err
 		case hasFlagForm(mapping.Key, flagdef.FormExports) && strings.Contains(text, ","):
-			return nil, item.Errorf("export %.80q: its value cannot have a comma; give it in env", item.Key)
+			return nil, item.Errorf("export %.80q: its value cannot contain a comma; set it in env instead", item.Key)
 		case hasFlagForm(mapping.Key, flagdef.FormLabels):
 			text = escapeLabel(text)
 		}
@@ -204,9 +204,9 @@ func scalarText(subject string, v parse.Value) (string, error) {
 	case v.Kind == parse.Text:
 		return v.Text, nil
 	case v.Kind == parse.Null && v.Text == "":
-		return "", v.Errorf(`%s has no value; give one, or "" for an empty text`, subject)
+		return "", v.Errorf(`%s has no value; specify one, or "" for an empty string`, subject)
 	case v.Kind == parse.Null:
-		return "", v.Errorf("%s: in YAML, %s means no value; write %[2]q for the text", subject, v.Text)
+		return "", v.Errorf("%s: in YAML, %s means no value; write %[2]q if you mean the string", subject, v.Text)
 	}
-	return "", v.Errorf(`%s: give a single value; put it in quotation marks if it has brackets, braces or ": "`, subject)
+	return "", v.Errorf(`%s: give a single value; quote it if it contains brackets, braces or ": "`, subject)
 }

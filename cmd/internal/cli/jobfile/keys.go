@@ -111,7 +111,7 @@ func (keys jobKeys) unknown(item parse.Value) error {
 	}
 	switch {
 	case specflags.CommandLineOnly.IsOn(submitFlags().Lookup(name)):
-		return item.Errorf("%s is no key; give --%[1]s on the command line", name)
+		return item.Errorf("%s is not a job file key; pass --%[1]s on the command line", name)
 	case topKeys()[name].isWholeJob:
 		return item.Errorf("%s applies to the whole job; move it to the top of the file", name)
 	case strings.Contains(name, ":"):

@@ -155,7 +155,7 @@ func (r jobRole) sharedScript(shared, own []byte) ([]byte, error) {
 		return shared, nil
 	case shared != nil && !bytes.Equal(shared, own):
 		return nil, r.explain(r.values["store-script"].Place,
-			errors.New("store-script: a job stores only one script, and an earlier role has another; use upload"))
+			errors.New("store-script: a job stores only one script, and an earlier role has a different one; use upload"))
 	}
 	return own, nil
 }
@@ -222,9 +222,9 @@ func (r jobRole) applyOwnKeys(role *musterv1.RoleSpec) (err error) {
 	switch command, ok := r.values["command"]; {
 	case !ok && hasImage: // its entry point runs
 	case !ok:
-		return r.explain(r.Place, errors.New(`the command is missing; give one, such as "command: python3 train.py"`))
+		return r.explain(r.Place, errors.New(`the command is missing; specify one, such as "command: python3 train.py"`))
 	case len(command.texts) == 0 || strings.TrimSpace(command.texts[0]) == "":
-		return r.explain(command.Place, errors.New("the command is empty; give a program with its arguments"))
+		return r.explain(command.Place, errors.New("the command is empty; specify a program with its arguments"))
 	}
 	parseCount := func(key string, least int64) (*uint32, error) {
 		value, ok := r.values[key]
@@ -261,7 +261,7 @@ func (r jobRole) applyAfter(role *musterv1.RoleSpec) error {
 		if !hasState {
 			until = musterv1.RoleCondition_UNTIL_COMPLETED
 		} else if until == 0 {
-			return r.explain(after.Place, fmt.Errorf("after %.80q: %.80q is no state; give live or completed", name, state))
+			return r.explain(after.Place, fmt.Errorf("after %.80q: %.80q is not a valid state; use live or completed", name, state))
 		}
 		role.After = append(role.After, &musterv1.RoleCondition{Role: name, Until: until})
 	}

@@ -41,7 +41,7 @@ never run again, and 4 if the timeout expires.`,
 			}
 			req.Job = cmp.Or(job, os.Getenv("MUSTER_JOB"))
 			if req.Job == "" {
-				return parse.Usagef("give --job: only the programs of a job have MUSTER_JOB")
+				return parse.Usagef("give --job: MUSTER_JOB is set only inside a job")
 			}
 			if err := lookup.NamesOrNumbers(cmd, []string{req.Job}); err != nil {
 				return err
@@ -85,7 +85,7 @@ func parseReplica(arg string) (*musterv1.RoleAddressRequest, error) {
 	replica, err := strconv.ParseUint(number, 10, 32)
 	hasBadNumber := numbered && err != nil
 	if role == "" || hasBadNumber {
-		return nil, parse.Usagef("%q is not a replica: give a role, or a role and a number, such as rollout/3", arg)
+		return nil, parse.Usagef("%q is not a replica: specify a role, or a role and a number, such as rollout/3", arg)
 	}
 	return &musterv1.RoleAddressRequest{Role: role, Replica: uint32(replica)}, nil
 }

@@ -88,11 +88,11 @@ func (f *canceler) parse(args []string) error {
 	case err != nil:
 		return err
 	case given("owner") && f.owner == "", given("label") && len(labels) == 0: // such as an unset variable of a script
-		return parse.Usagef("--owner or --label is empty, which would select other jobs: give a value")
+		return parse.Usagef("--owner or --label is empty, which would select unintended jobs: specify a value")
 	case f.mine && f.owner != "":
-		return parse.Usagef("give only one of --mine and --owner")
+		return parse.Usagef("specify only one of --mine and --owner")
 	case len(args) == 0 && !f.hasFilter():
-		return parse.Usagef("give a job, a pattern such as 'sweep-*', or one of --mine, --pending, --label and --owner")
+		return parse.Usagef("specify a job, a pattern such as 'sweep-*', or one of --mine, --pending, --label and --owner")
 	}
 	f.filter = &musterv1.ListJobsRequest{Mine: f.owner == "", Owner: f.owner, Labels: labels}
 	if f.pending {
@@ -141,13 +141,14 @@ func (f *canceler) match(ctx context.Context, arg string) ([]*musterv1.FindJobRe
 	}
 	ofAnyOwner := &musterv1.ListJobsRequest{Patterns: []string{pattern}, Labels: f.filter.Labels, Statuses: f.filter.Statuses}
 	if others, _ := f.cluster.ListJobs(ctx, ofAnyOwner); len(others.GetJobs()) > 0 {
-		return nil, fmt.Errorf("nothing was canceled: %q matches only jobs of others, such as %s of %s; give --owner if you may stop them",
+		return nil, fmt.Errorf("nothing was canceled: %q matches only other users' jobs, such as %s of %s; "+
+			"use --owner if you have permission to stop them",
 			arg, others.Jobs[0].Job, render.OneLine(cmp.Or(others.Jobs[0].Owner, "no owner")))
 	}
 	if f.hasFilter() {
 		return nil, fmt.Errorf("nothing was canceled: %q matches no job that the flags select; see 'muster jobs'", arg)
 	}
-	return nil, fmt.Errorf("nothing was canceled: %q matches no job that waits or runs; see 'muster jobs'", arg)
+	return nil, fmt.Errorf("nothing was canceled: %q matches no job that is waiting or running; see 'muster jobs'", arg)
 }
 
 func (f *canceler) list(ctx context.Context, patterns ...string) (jobs []*musterv1.FindJobResponse, _ error) {
@@ -165,7 +166,8 @@ func (f *canceler) confirm(jobs []*musterv1.FindJobResponse) error {
 		fmt.Fprintln(f.cmd.ErrOrStderr(), render.FoundSentence(found))
 	}
 	if !terminal.IsTerminal(f.cmd.InOrStdin()) {
-		return parse.Usagef("nothing was canceled: these %d jobs need a confirmation, and there is no terminal; add --yes", len(jobs))
+		return parse.Usagef("nothing was canceled: canceling these %d jobs requires confirmation, and there is no terminal; "+
+			"add --yes", len(jobs))
 	}
 	answer, err := base.Ask(f.cmd, fmt.Sprintf("Cancel these %d jobs? [y/N] ", len(jobs)))
 	if err == nil && !slices.Contains([]string{"y", "yes"}, strings.ToLower(answer)) {
@@ -178,7 +180,7 @@ func (f *canceler) confirm(jobs []*musterv1.FindJobResponse) error {
 // not when the cluster stops answering.
 func (f *canceler) cancelAll(jobs []*musterv1.FindJobResponse) error {
 	if len(jobs) == 0 {
-		fmt.Fprintln(f.cmd.ErrOrStderr(), "muster: nothing to cancel: the flags select no job that waits or runs")
+		fmt.Fprintln(f.cmd.ErrOrStderr(), "muster: nothing to cancel: no waiting or running job matches the flags")
 	}
 	// The newest go first. Otherwise they could start on freed hosts, or when their dependency ends.
 	slices.SortStableFunc(jobs, func(a, b *musterv1.FindJobResponse) int {

@@ -31,7 +31,8 @@ tasks that run at the same time; 0 removes the limit.`,
 				return err
 			}
 			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Scale_{Scale: scale}}
-			change := changeJob(c, "scale", "submit it with another --procs, or with --procs MIN:MAX to let its size follow the pool")
+			change := changeJob(c, "scale", "submit it with a different --procs, "+
+				"or with --procs MIN:MAX to let it resize with the available capacity")
 			return base.Request(c, cmd, change, req, func(t *render.Buffer, _ *musterv1.ChangeJobResponse) {
 				if scale.Role == "" {
 					t.Line("Job %s is scaled to %d.", req.Job, scale.Replicas)
@@ -68,7 +69,7 @@ func changeJob(c *base.Globals, action, advice string) jobChanger {
 // parseScale parses JOB NUMBER, JOB ROLE NUMBER or JOB ROLE=NUMBER.
 func parseScale(cmd *cobra.Command, args []string) (*musterv1.ChangeJobRequest_Scale, error) {
 	if len(args) < 2 || len(args) > 3 {
-		return nil, parse.Usagef("give a job, a role and a number, such as: muster job scale rl rollout 16")
+		return nil, parse.Usagef("specify a job, a role and a number, such as: muster job scale rl rollout 16")
 	}
 	role, number := "", args[len(args)-1]
 	if len(args) == 3 {
@@ -78,7 +79,7 @@ func parseScale(cmd *cobra.Command, args []string) (*musterv1.ChangeJobRequest_S
 	}
 	replicas, err := strconv.ParseUint(number, 10, 32)
 	if err != nil {
-		return nil, parse.Usagef("%q is not a number of replicas: give one such as 16", number)
+		return nil, parse.Usagef("%q is not a number of replicas: specify a number such as 16", number)
 	}
 	return &musterv1.ChangeJobRequest_Scale{Role: role, Replicas: uint32(replicas)}, lookup.NamesOrNumbers(cmd, args[:1])
 }

@@ -75,7 +75,7 @@ func (s *statsCommand) run(target string) error {
 		rank = &s.rank
 	}
 	if s.last < 0 {
-		return parse.Usagef("--last %v is negative: give a length of time, such as 10m", s.last)
+		return parse.Usagef("--last %v is negative: specify a duration, such as 10m", s.last)
 	}
 	q := &s.request
 	q.Rank = rank

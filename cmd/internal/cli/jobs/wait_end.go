@@ -36,7 +36,7 @@ and it expires, the exit code is 4. Neither a timeout nor Ctrl-C stops the jobs.
 		Args:    func(_ *cobra.Command, args []string) error { return lookup.CheckJobs(args, false) },
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return parse.Usagef("give at least one job; 'muster jobs' lists yours")
+				return parse.Usagef("specify at least one job; 'muster jobs' lists yours")
 			}
 			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
 				jobs, err := findAll(requestCtx, cluster, args)

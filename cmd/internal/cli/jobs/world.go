@@ -71,7 +71,7 @@ func parseListFlags(req *musterv1.ViewRequest, statuses []string, order string) 
 	req.IncludeEnded = req.IncludeEnded || len(statuses) > 0
 	req.Order = musterv1.ViewRequest_Order(musterv1.ViewRequest_Order_value["ORDER_"+strings.ToUpper(order)])
 	if req.Order == musterv1.ViewRequest_ORDER_UNSPECIFIED && order != "name" {
-		return parse.Usagef("--order %q: give name, newest or trouble", order)
+		return parse.Usagef("--order %q: use name, newest or trouble", order)
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func checkDelivered(answer *musterv1.SignalResponse) error {
 	case 0:
 		return fmt.Errorf("not sent to ranks %s: %s", ranks, unanswered)
 	case missed:
-		return fmt.Errorf("not sent to ranks %s: they have not started yet; 'muster explain' shows what they wait for", ranks)
+		return fmt.Errorf("not sent to ranks %s: they have not started yet; 'muster explain' shows what they are waiting for", ranks)
 	default:
 		return fmt.Errorf("not sent to ranks %s: %d had not started yet; for the others, %s", ranks, unstarted, unanswered)
 	}

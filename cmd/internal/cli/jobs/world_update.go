@@ -31,8 +31,8 @@ var fieldOfFlag = map[string]string{
 	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port", "mpi": "mpi",
 }
 
-const droppedSecrets = "the update has dropped the secret variables %s: " +
-	"the cluster follows rules of version 1, or cannot decrypt them; update again with --secret-env"
+const droppedSecrets = "the update has dropped the secret variables %s: the cluster uses rules version 1, or cannot decrypt them; " +
+	"update again with --secret-env"
 
 type worldUpdateFlags struct {
 	program    specflags.Program
@@ -165,7 +165,7 @@ func (f *worldUpdateFlags) updateJob(
 		}
 	}
 	if future > 0 {
-		parse.Warn(cmd.ErrOrStderr(), render.Plural(future, "later world")+" will still get the time limit that was submitted")
+		parse.Warn(cmd.ErrOrStderr(), render.Plural(future, "later world")+" will still get the original time limit")
 	}
 	return forEachWorld(c, cmd, job, lookup.LivingWorlds(job), func(ctx context.Context, world string) (err error) {
 		var done updated
@@ -295,7 +295,7 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 	case hasOnlyName && hasInPlaceFlag:
 		return nil, lookup.NamesOrNumbers(cmd, args)
 	default:
-		return nil, parse.Usagef("give one world, and its new program after --, or a flag such as --env")
+		return nil, parse.Usagef("give one world, and either a new program after -- or a flag such as --env")
 	}
 	if err != nil {
 		return nil, err
@@ -308,7 +308,7 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 	}
 	for _, name := range f.unset {
 		if setsVariable(req.Exec, name) {
-			return nil, parse.Usagef("--unset-env %s: the command also sets that variable; give only one of the flags", name)
+			return nil, parse.Usagef("--unset-env %s: the command also sets that variable; use only one of the flags", name)
 		}
 	}
 	return req, nil

@@ -58,7 +58,7 @@ func ParseTarget(arg string) (name string, rank *uint32, err error) {
 		// A number is no valid name, so a placeholder stands for it while the rank is parsed.
 		_, rank, err = parse.WorldOrProc("job" + arg[len(number):])
 		if err != nil {
-			err = parse.Usagef("%.80q names no rank: give one such as %.20s/0", arg, number)
+			err = parse.Usagef("%.80q does not specify a valid rank: use a form such as %.20s/0", arg, number)
 		}
 		return number, rank, err
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // errEventsAreRead ends the watch of ExitCodeFromEvents. It is shown only if no event had the end.
-var errEventsAreRead = errors.New("the cluster no longer knows how it has ended; raise the setting retention or history")
+var errEventsAreRead = errors.New("the cluster no longer knows how it ended; increase the retention or history setting")
 
 // ExitCodeFromEvents returns the code of a job that the cluster has forgotten between two looks.
 // Without retention and history, only its events tell how it has ended. As for sbatch, the code is

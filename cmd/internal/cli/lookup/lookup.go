@@ -85,7 +85,7 @@ func SeveralWorlds(job *musterv1.JobView) error {
 	choices := "it now has " + strings.Join(names, ", ")
 	switch more := len(worlds) - len(names); {
 	case len(worlds) == 0:
-		choices = "none runs now, see 'muster job get " + job.GetJob() + "'"
+		choices = "none is running, see 'muster job get " + job.GetJob() + "'"
 	case more > 0:
 		choices += fmt.Sprintf(" and %d more", more)
 	}

@@ -58,7 +58,7 @@ func findTask(ctx context.Context, cluster *client.Cluster, number, index string
 	}
 	array := whole.GetJob()
 	if array.GetOnlyHistory() {
-		return nil, fmt.Errorf("job %s is only in the history, which keeps no tasks; see 'muster explain %[1]s'", array.Job)
+		return nil, fmt.Errorf("job %s is only in the history, which does not keep tasks; see 'muster explain %[1]s'", array.Job)
 	}
 	return cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: array.GetJob() + "-" + index, Generation: array.GetGeneration()})
 }

@@ -27,14 +27,15 @@ func ExpandRanges(args []string) (expanded []string, _ error) {
 		}
 		array, err := parse.Array(strings.TrimPrefix(arg, number+"_"))
 		if err != nil {
-			return nil, parse.Usagef("%.80q is no range of tasks: give one such as %.20s_[4-9]", arg, number)
+			return nil, parse.Usagef("%.80q is not a range of tasks: use a form such as %.20s_[4-9]", arg, number)
 		}
 		for _, r := range array.Ranges {
 			for index := uint64(r.First); index <= uint64(r.Last); index += uint64(r.Step) {
 				expanded = append(expanded, fmt.Sprint(number, "_", index))
 				tasks++
 				if tasks > maxNamedTasks {
-					return nil, parse.Usagef("%.80q: more than %d tasks; name the whole array as %.20s, or stop them with 'muster scancel'",
+					return nil, parse.Usagef("%.80q: more than %d tasks; "+
+						"specify the whole array as %.20s, or stop the tasks with 'muster scancel'",
 						arg, maxNamedTasks, number)
 				}
 			}

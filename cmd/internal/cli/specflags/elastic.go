@@ -36,9 +36,10 @@ func (f *Elastic) Apply(spec *musterv1.WorldSpec, flag string, size parse.CountR
 	case !size.IsRange():
 		return nil
 	case f.given("grow-after") && f.growAfter <= 0:
-		return parse.Usagef("--grow-after %v: give a duration above 0, such as 10m", f.growAfter)
+		return parse.Usagef("--grow-after %v: specify a duration above 0, such as 10m", f.growAfter)
 	case spec.Exec == nil:
-		return parse.Usagef("%s needs a program: give it after --, or use --open for any number of ranks that join by themselves", typed)
+		return parse.Usagef("%s needs a program: specify it after --, "+
+			"or use --open for any number of ranks that join by themselves", typed)
 	case spec.Restart.GetRanks() != musterv1.RestartPolicy_RANKS_ALL:
 		return parse.Usagef("%s needs --restart all, since all ranks start again when the size changes", typed)
 	case perHost == 0 || least%perHost != 0 || most%perHost != 0:

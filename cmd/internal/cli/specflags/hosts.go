@@ -41,7 +41,7 @@ func (f *hostChoice) apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err er
 		return err
 	}
 	if cmd.Flags().Changed("hosts") && len(spec.Hosts) == 0 { // an unset variable must not mean all hosts
-		return parse.Usagef("--hosts is empty: give names, such as gpu[01-04]")
+		return parse.Usagef("--hosts is empty: specify host names, such as gpu[01-04]")
 	}
 	spec.AvoidHosts, err = hostNames("--avoid-hosts", f.avoided)
 	return err

@@ -55,7 +55,7 @@ func (f *imageFlags) describe(cmd *cobra.Command) (*musterv1.Image, error) {
 	case !HasImage(cmd):
 		return nil, nil
 	case f.name == "":
-		return nil, parse.Usagef("--image is empty: give a name in a registry, or a path such as ./train.sif")
+		return nil, parse.Usagef("--image is empty: specify a registry reference, or a path such as ./train.sif")
 	}
 	mounts, err := f.parsedMounts()
 	return &musterv1.Image{Name: f.name, Digest: unpinned, Mounts: mounts}, err
@@ -72,7 +72,7 @@ func NoteExportsInImage(log io.Writer, export []string) {
 	for _, item := range parse.Items(strings.Join(export, ",")) {
 		name, _, _ := strings.Cut(item, "=")
 		if rankenv.YieldsToImage(name) {
-			fmt.Fprintf(log, "muster: note: --export %s yields to the image; give it with --env\n", name)
+			fmt.Fprintf(log, "muster: note: --export %s may be overridden by the image; set it with --env instead\n", name)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func (f *imageFlags) parsedMounts() (mounts []*musterv1.Mount, _ error) {
 	for _, text := range f.mounts {
 		isOption := slices.Contains([]string{"ro", "rw", "z", "Z"}, text) // the flag splits "a:b,ro" at the comma
 		if isOption || strings.HasPrefix(text, "type=") {
-			return nil, parse.Usagef("--mount %.80q is Docker's form: give SOURCE[:TARGET][:ro]", text)
+			return nil, parse.Usagef("--mount %.80q is in Docker's form: use SOURCE[:TARGET][:ro]", text)
 		}
 		mount, err := image.ParseMount(text)
 		if err != nil {

@@ -46,7 +46,7 @@ func PinImages(ctx context.Context, c *base.Globals, cluster *client.Cluster, sp
 // ExpiryWarning is the warning for an image whose login will not last.
 func ExpiryWarning(name string) string {
 	return fmt.Sprintf("your login for %.200q seems to be a credential helper's token, which may expire within hours; "+
-		"hosts can then pull the image only if it is public, so give a long job a lasting login", name)
+		"after that, hosts can pull the image only if it is public, so use long-lived credentials for a long job", name)
 }
 
 // FreshLogins returns the user's present logins for the images of a world or job that is to run
@@ -64,7 +64,7 @@ func FreshLogins(ctx context.Context, c *base.Globals, cluster *client.Cluster, 
 		tag, _, _ := strings.Cut(stored.Name, "@")
 		pinned, err := pinImage(ctx, c, cluster, tag+"@"+stored.Digest) // with a digest, it asks no registry
 		if err != nil {
-			c.Warn(fmt.Sprintf("the job keeps its earlier login: %v", err))
+			c.Warn(fmt.Sprintf("the job keeps its earlier registry login: %v", err))
 		} else if pinned.Credentials != nil {
 			credentials := &musterv1.SecretVariable{Name: environ.ImageCredentials, Value: pinned.Credentials}
 			logins = append(logins, &musterv1.ImageLogin{Image: stored.Name, Credentials: credentials})
@@ -104,7 +104,7 @@ func pinImage(ctx context.Context, c *base.Globals, cluster *client.Cluster, nam
 	}
 	if pinned.NeedsCredentials {
 		return pinned, fmt.Errorf("image %.200q needs your login, which an open cluster cannot encrypt; "+
-			"secure the cluster, or save the image to a file that the hosts have", name)
+			"secure the cluster, or save the image to a file that the hosts can read", name)
 	}
 	pinned.Credentials = nil
 	return pinned, nil

@@ -28,7 +28,7 @@ func (f *mailFlags) register(cmd *cobra.Command) {
 
 func (f *mailFlags) apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err error) {
 	if f.users != "" && f.types == "" {
-		return parse.Usagef("--mail-user needs occasions: add --mail-type, such as END,FAIL")
+		return parse.Usagef("--mail-user requires a list of events: add --mail-type, such as END,FAIL")
 	}
 	var note string
 	spec.Mail, note, err = ParseMail(f.types, f.users)
@@ -54,9 +54,10 @@ func ParseMail(types, users string) (_ *musterv1.Mail, note string, _ error) {
 		occasions, isKnown := occasionsOf[word]
 		switch {
 		case slices.Contains(withoutEffect, word):
-			note = fmt.Sprintf("--mail-type %s has no effect: Muster has BEGIN, END, FAIL, REQUEUE and TIME_LIMIT, for a whole job", word)
+			note = fmt.Sprintf("--mail-type %s has no effect: "+
+				"Muster supports only BEGIN, END, FAIL, REQUEUE and TIME_LIMIT, and only for a whole job", word)
 		case !isKnown:
-			return nil, "", fmt.Errorf("--mail-type %.40q: give BEGIN, END, FAIL, REQUEUE, TIME_LIMIT, ALL or NONE", word)
+			return nil, "", fmt.Errorf("--mail-type %.40q: use BEGIN, END, FAIL, REQUEUE, TIME_LIMIT, ALL or NONE", word)
 		}
 		mail.Occasions = append(mail.Occasions, occasions...)
 	}

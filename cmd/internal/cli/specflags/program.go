@@ -102,12 +102,12 @@ func (f *Program) Describe(cmd *cobra.Command, command []string) (*musterv1.Exec
 func (f *Program) readSecrets() (secrets []*musterv1.SecretVariable, _ error) {
 	for _, name := range f.secrets {
 		if name == "MUSTER_TOKEN" {
-			return nil, parse.Usagef("--secret-env %s: that variable has the pass of the rank; use another name", name)
+			return nil, parse.Usagef("--secret-env %s: that variable is reserved for the rank's credential; use another name", name)
 		}
 		value, ok := os.LookupEnv(name)
 		if !ok {
 			name, _, _ = strings.Cut(name, "=") // the error must not show a value
-			return nil, parse.Usagef("--secret-env %s: export the variable, and give only its name", name)
+			return nil, parse.Usagef("--secret-env %s: export the variable, and specify only its name", name)
 		}
 		secrets = append(secrets, &musterv1.SecretVariable{Name: name, Value: append([]byte{}, value...)})
 	}

@@ -82,7 +82,7 @@ func (f *Resources) checkAmounts(cmd *cobra.Command) error {
 		return parse.Usagef("--gpus and --devices exclude each other: give --gpus for programs that select their GPU by LOCAL_RANK, " +
 			"or --devices if each rank must see only its own")
 	case f.gpus > parse.MaxGPUs:
-		return parse.Usagef("--gpus %d: give at most %d; the number is for each rank", f.gpus, parse.MaxGPUs)
+		return parse.Usagef("--gpus %d: specify at most %d; the number is per rank", f.gpus, parse.MaxGPUs)
 	}
 	return CheckMaxProcesses(f.processes)
 }
@@ -91,19 +91,20 @@ func (f *Resources) checkAmounts(cmd *cobra.Command) error {
 func (f *Resources) warning() (*musterv1.TimeWarning, error) {
 	name, text, found := strings.Cut(f.warn, "@")
 	if !found {
-		return nil, parse.Usagef("--warn %q: give a signal and the time before the limit, such as USR1@5m", f.warn)
+		return nil, parse.Usagef("--warn %q: specify a signal and the time before the limit, such as USR1@5m", f.warn)
 	}
 	signal := ParseSignal(name)
 	before, err := parse.Duration(text)
 	switch {
 	case !signal.canBeCaught():
-		return nil, parse.Usagef("--warn %q: before the @, give a signal that a program can handle, such as USR1", f.warn)
+		return nil, parse.Usagef("--warn %q: before the @, specify a signal that a program can handle, such as USR1", f.warn)
 	case err != nil:
 		return nil, parse.Usagef("--warn %q: %w", f.warn, err)
 	case before <= 0:
-		return nil, parse.Usagef("--warn %q: after the @, give a duration above 0, such as 5m", f.warn)
+		return nil, parse.Usagef("--warn %q: after the @, specify a duration above 0, such as 5m", f.warn)
 	case f.time != 0 && before >= time.Duration(f.time):
-		return nil, parse.Usagef("--warn %q: give less than the time limit of %s", f.warn, render.LimitText(int64(f.time)))
+		return nil, parse.Usagef("--warn %q: the duration must be less than the time "+
+			"limit of %s", f.warn, render.LimitText(int64(f.time)))
 	}
 	return &musterv1.TimeWarning{Signal: uint32(signal), BeforeNs: int64(before)}, nil
 }

@@ -108,7 +108,8 @@ func (f *Restart) applyPolicy(spec *musterv1.WorldSpec) (err error) {
 		return err
 	}
 	if choice.IsContradictory() {
-		return parse.Usagef("--requeue contradicts --restart %s, since all ranks start again: omit --restart, or give all", f.restart)
+		return parse.Usagef("--requeue contradicts --restart %s, because a requeue restarts all ranks: "+
+			"omit --restart, or set it to all", f.restart)
 	}
 	spec.Requeue = f.requeue
 	// With restart-job, --max-restarts is meant for the restarts of the job.
@@ -138,7 +139,7 @@ func (f *Restart) clusterCanDeriveJobPolicy() bool {
 func (f *Restart) applyWaits(spec *musterv1.WorldSpec) error {
 	if f.flags.Changed("replace-after") {
 		if f.replaceAfter < 0 {
-			return parse.Usagef("--replace-after %v: give a duration, such as 30s", f.replaceAfter)
+			return parse.Usagef("--replace-after %v: specify a duration, such as 30s", f.replaceAfter)
 		}
 		spec.ReplaceAfterNs = proto.Int64(int64(f.replaceAfter))
 	}
@@ -155,7 +156,7 @@ func (f *Restart) applyWaits(spec *musterv1.WorldSpec) error {
 func ParseStopSignal(text string) (uint32, error) {
 	signal := ParseSignal(text)
 	if !signal.canBeCaught() {
-		return 0, parse.Usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", text)
+		return 0, parse.Usagef("--stop-signal %q: specify the name of a signal that a program can handle, such as TERM or USR1", text)
 	}
 	return uint32(signal), nil
 }
@@ -164,7 +165,7 @@ func ParseStopSignal(text string) (uint32, error) {
 func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts, WindowNs: int64(f.window)}
 	if f.window < 0 {
-		return nil, parse.Usagef("--restart-window %v: give a duration above 0, such as 24h, or unlimited", f.window)
+		return nil, parse.Usagef("--restart-window %v: specify a duration above 0, such as 24h, or unlimited", f.window)
 	}
 	switch f.restart {
 	case "never":
@@ -198,7 +199,7 @@ func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 func (f *Restart) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPolicy, error) {
 	switch {
 	case f.onHang != "report" && f.onHang != "restart":
-		return nil, parse.Usagef("--on-hang %q: give report or restart", f.onHang)
+		return nil, parse.Usagef("--on-hang %q: use report or restart", f.onHang)
 	case f.hangAfter == "" && f.flags.Changed("on-hang"):
 		return nil, parse.Usagef("--on-hang needs --hang-after")
 	case f.hangAfter == "":

@@ -53,21 +53,21 @@ func (f *Submit) TakeScript(cmd *cobra.Command, args []string) ([]string, error)
 	}
 	switch {
 	case !isFile(name):
-		return nil, parse.Usagef("%.200q is no file: give a script, or give the program after --, such as: "+
-			"muster submit --procs 2 -- python3 train.py; --name names the job", args[0])
+		return nil, parse.Usagef("%.200q is not a file: specify a script, or put the program after --, such as: "+
+			"muster submit --procs 2 -- python3 train.py; use --name to name the job", args[0])
 	case slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name)):
-		return nil, parse.Usagef("%.200q is no script: give a job file with -f", name)
+		return nil, parse.Usagef("%.200q is not a script: give a job file with -f", name)
 	}
 	path, err := input.Abs(name)
 	startDir, _ := input.Abs(cmp.Or(f.world.program.cwd, f.Upload, filepath.Dir(f.file)))
 	if below, _ := filepath.Rel(startDir, path); filepath.IsLocal(below) {
 		path = "./" + below
 	} else if startsInCopy && !f.storeScript {
-		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q lies outside of --upload, so the hosts must have it", name))
+		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q is outside the --upload directory, so it must exist on the hosts", name))
 	}
 	if _, isVisible := f.world.program.image.hostPath(path, startDir); !isVisible && !f.storeScript {
-		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q lies outside of your directory and your home, "+
-			"so the image may hide it; add --mount or --store-script", name))
+		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q is outside your current and home directories, so the image may hide it; "+
+			"add --mount or --store-script", name))
 	}
 	_ = cmd.Flags().Parse([]string{"--"}) // later checks expect a -- before the program
 	return append([]string{path}, args[1:]...), err
@@ -77,7 +77,7 @@ func (f *Submit) TakeScript(cmd *cobra.Command, args []string) ([]string, error)
 func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandScript, error) {
 	if len(typed) == 0 { // the entry point of an image
 		if f.storeScript {
-			return nil, commandScript{}, parse.Usagef("--store-script needs a command: give one, such as ./job.sh")
+			return nil, commandScript{}, parse.Usagef("--store-script needs a command: specify one, such as ./job.sh")
 		}
 		return nil, commandScript{}, nil
 	}
@@ -90,12 +90,14 @@ func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandSc
 	} else if f.storeScript {
 		fromScript := typed[max(slices.Index(typed, script.word), 0):]
 		if other := f.scriptAmongArguments(log, fromScript); other.word != "" {
-			parse.Warn(log, fmt.Sprintf("--store-script stores %.200q, and not %.200q; --upload freezes both", script.word, other.word))
+			parse.Warn(log, fmt.Sprintf("--store-script stores %.200q, and not %.200q; "+
+				"use --upload to send a snapshot of both", script.word, other.word))
 		}
 	}
 	f.warnOfSlurm(log, command, script)
 	if f.storeScript && script.word == "" {
-		err = parse.Usagef("--store-script: the command names no script that can be read here; give one, such as ./job.sh or python3 train.py")
+		err = parse.Usagef("--store-script: the command does not include a script that is readable on this machine; " +
+			"specify one, such as ./job.sh or python3 train.py")
 	}
 	return command, script, err
 }
@@ -124,12 +126,12 @@ func (f *Submit) runnable(log io.Writer, command []string) (_ []string, script c
 	isBinary := !s.hasShebang && hasNUL
 	hasCleanShebang := s.hasShebang && !s.hasCR && !s.hasBOM
 	runsByItself := isExecutable && (isShellScript || hasCleanShebang)
-	const crlf = "the lines of %.200q end with CR LF or CR, which a shell misreads: save it with LF alone, for example with dos2unix"
+	const crlf = "the lines of %.200q end with CR LF or CR, which a shell misreads: convert them to LF, for example with dos2unix"
 	switch {
 	case searchesPATH && f.storeScript:
 		return nil, script, parse.Usagef("--store-script: hosts search PATH for %.200q; put ./ before it", name)
 	case searchesPATH:
-		parse.Warn(log, fmt.Sprintf("hosts search PATH for %.200q; for the file in the job's directory, put ./ before it", name))
+		parse.Warn(log, fmt.Sprintf("hosts search PATH for %.200q; to run the file in the job's directory, put ./ before it", name))
 	case isUTF16:
 		return nil, script, parse.Usagef("%.200q cannot be run: it is in UTF-16; save it as UTF-8", name)
 	case isBinary:

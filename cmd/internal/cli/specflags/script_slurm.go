@@ -37,7 +37,8 @@ func (f *Submit) warnOfSlurm(log io.Writer, command []string, s commandScript) {
 		}
 	}
 	if slurm.HasMusterLine(s.text) {
-		parse.Warn(log, fmt.Sprintf("the #MUSTER lines of %.200q have no effect: give their flags here, or use 'muster sbatch'", s.word))
+		parse.Warn(log, fmt.Sprintf("the #MUSTER lines of %.200q have no effect: "+
+			"pass their flags on the command line, or use 'muster sbatch'", s.word))
 	}
 	var empty []string
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(variables))) {
@@ -60,7 +61,7 @@ func printEquivalentFlags(log io.Writer, settings slurm.Settings) {
 		fmt.Fprintf(log, "  These flags mean the same: %s\n", strings.Join(flags, " "))
 	}
 	if len(others) > 0 {
-		fmt.Fprintf(log, "  These have no exact equal: %s\n", strings.Join(others, " "))
+		fmt.Fprintf(log, "  These have no exact equivalent: %s\n", strings.Join(others, " "))
 	}
 }
 

@@ -165,15 +165,16 @@ func (f *Submit) checkUsage(cmd *cobra.Command, command []string) error {
 	runsEntryPoint := HasImage(cmd) && len(command) == 0
 	switch {
 	case !hasProgram && !runsEntryPoint:
-		return parse.Usagef("give the program after --, such as: muster submit --procs 2 -- python3 train.py; --name names the job")
+		return parse.Usagef("specify the program after --, such as: muster submit --procs 2 -- python3 train.py; " +
+			"use --name to name the job")
 	case given("upload") && f.Upload == "":
-		return parse.Usagef("--upload is empty: give a directory, such as .")
+		return parse.Usagef("--upload is empty: specify a directory, such as .")
 	case f.world.replace && !given("name"):
 		return parse.Usagef("--replace needs --name: without it, each job gets a new name")
 	case given("log-file") && f.logFile == "":
-		return parse.Usagef("--log-file is empty: give a file, such as logs/%%x-%%r.out")
+		return parse.Usagef("--log-file is empty: specify a file, such as logs/%%x-%%r.out")
 	case given("error-file") && f.errorFile == "":
-		return parse.Usagef("--error-file is empty: give a file, such as logs/%%x-%%r.err")
+		return parse.Usagef("--error-file is empty: specify a file, such as logs/%%x-%%r.err")
 	case given("max-failed"): // an array passes this flag to JobRequest instead
 		return parse.Usagef(maxFailedNeedsArray)
 	}
@@ -211,13 +212,13 @@ func (f *Submit) splitName(cmd *cobra.Command) (name string, numbered bool, afte
 	case !cmd.Flags().Changed("name"):
 		return "", true, nil, nil
 	case strings.Contains(name+after, "%"):
-		err = parse.Usagef("the name %.80q has a %% that means nothing: use only %%j for the number, and only once", f.Name)
+		err = parse.Usagef("the name %.80q contains an invalid %% pattern: use only %%j for the number, and only once", f.Name)
 	case numbered && name == "":
 		err = parse.Usagef("the name %.80q would not begin with a letter: put a word before the number, such as train-%%j", f.Name)
 	case numbered && f.world.replace:
-		err = parse.Usagef("--replace needs a name without %%j: with it, each job gets a new name")
+		err = parse.Usagef("--replace requires a name without %%j: with %%j, each job gets a new name")
 	case numbered && utf8.RuneCountInString(name+after) > fsm.MaxPrefixRunes:
-		err = parse.Usagef("the name %.80q is too long: give at most %d characters besides %%j", f.Name, fsm.MaxPrefixRunes)
+		err = parse.Usagef("the name %.80q is too long: use at most %d characters besides %%j", f.Name, fsm.MaxPrefixRunes)
 	default:
 		err = base.CheckWorlds(cmd, []string{strings.Replace(f.Name, "%j", "1", 1)})
 	}
@@ -232,11 +233,12 @@ func warnOfOutputFile(cmd *cobra.Command, spec *musterv1.WorldSpec, flag, patter
 	}
 	isShared := fsm.MaxSize(spec) > 1 && !fsm.LogFileUses(pattern, "%r")
 	if isShared && spec.ProcsPerHost == 0 {
-		parse.Warn(cmd.ErrOrStderr(), flag+": ranks on another host than rank 0 write to FILE.HOST, since two hosts cannot append "+
-			"to one file; add %r for the rank, or keep the ranks together with --procs-per-host")
+		parse.Warn(cmd.ErrOrStderr(), flag+": ranks that are not on the host of rank 0 write to FILE.HOST, "+
+			"since two hosts cannot append to one file; add %r for the rank, or keep the ranks together with --procs-per-host")
 	}
 	if !filepath.IsAbs(pattern) && spec.Exec.WorkingDirectory == "" {
-		parse.Warn(cmd.ErrOrStderr(), flag+" lies in the host's copy of --upload, and is deleted with it; give an absolute path to keep it")
+		parse.Warn(cmd.ErrOrStderr(), flag+" is inside the host's copy of --upload, and is deleted with that copy; "+
+			"use an absolute path to keep the file")
 	}
 }
 
@@ -265,7 +267,7 @@ func ExportedEnvironment(export []string, exec *musterv1.Exec, script []byte) (*
 	}
 	environment, err := client.NewEnvironment(variables)
 	if err != nil {
-		return nil, parse.Usagef("%v; unset such variables, or name the others with --export", err)
+		return nil, parse.Usagef("%v; unset such variables, or list the ones that you need with --export", err)
 	}
 	if script == nil {
 		return environment, nil
@@ -281,7 +283,7 @@ func ExportedEnvironment(export []string, exec *musterv1.Exec, script []byte) (*
 // it consults its state.
 func (f *Submit) Check(req *musterv1.UpsertWorldRequest) error {
 	if info, err := os.Stat(f.Upload); f.Upload != "" && (err != nil || !info.IsDir()) {
-		return parse.Usagef("--upload %.200q: there is no such directory; give one that exists", f.Upload)
+		return parse.Usagef("--upload %.200q: there is no such directory; specify one that exists", f.Upload)
 	}
 	err := CheckForm(req)
 	if refusal := client.RefusalOf(err); refusal != nil {

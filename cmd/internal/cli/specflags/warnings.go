@@ -26,7 +26,7 @@ func noteDevices(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 	mayShareHost := hasSeveralRanks && spec.GetProcsPerHost() != 1
 	if spec.GetExec().GetDevicesPerProc() > 0 && mayShareHost {
 		fmt.Fprintln(cmd.ErrOrStderr(), "muster: note: with --devices, each rank sees only its own GPUs; "+
-			"programs for torchrun select theirs by LOCAL_RANK, and need --gpus")
+			"programs written for torchrun select a GPU by LOCAL_RANK, and need --gpus")
 	}
 }
 
@@ -83,7 +83,7 @@ func WarnOfNewWorld(ctx context.Context, cmd *cobra.Command, cluster *client.Clu
 	default:
 		status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
 		if status.GetState().GetSettings().GetUnrequestedDevices() == fsm.DevicesBySlot {
-			warnOfGPUVariables(cmd, spec.Exec, "on the hosts of the pool, a rank sees only the GPUs that its job holds; give --gpus")
+			warnOfGPUVariables(cmd, spec.Exec, "on the hosts of the pool, a rank sees only the GPUs that its job holds; use --gpus")
 		}
 	}
 }
@@ -126,9 +126,9 @@ func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 
 // variableRemedies has advice for a user who tries to set one of these variables.
 var variableRemedies = map[string]string{
-	"MASTER_ADDR":               "give --advertise to 'muster run' or 'muster host'",
-	"MASTER_PORT":               "give --master-port",
-	"CUDA_VISIBLE_DEVICES":      "omit --devices to choose them yourself",
-	"HIP_VISIBLE_DEVICES":       "omit --devices to choose them yourself",
-	"TORCHELASTIC_MAX_RESTARTS": "give --restart and --max-restarts",
+	"MASTER_ADDR":               "pass --advertise to 'muster run' or 'muster host'",
+	"MASTER_PORT":               "use --master-port",
+	"CUDA_VISIBLE_DEVICES":      "omit --devices to choose the GPUs yourself",
+	"HIP_VISIBLE_DEVICES":       "omit --devices to choose the GPUs yourself",
+	"TORCHELASTIC_MAX_RESTARTS": "use --restart and --max-restarts",
 }

@@ -22,7 +22,8 @@ func warnOfLongGrace(ctx context.Context, cmd *cobra.Command, cluster *client.Cl
 	}
 	status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
 	if maxGrace, ok := fsm.MaxGrace(status.GetState().GetSettings()); ok && grace > maxGrace {
-		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("--grace %v is cut to the cluster's max-grace of %v at a time limit, a preemption or a drain",
+		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("--grace %v is capped at the cluster's max-grace of %v when the job is stopped by a "+
+			"time limit, a preemption or a drain",
 			time.Duration(grace), time.Duration(maxGrace)))
 	}
 }

@@ -34,8 +34,8 @@ func NoteOwnWorkers(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 		return
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "muster: note: this job has one rank with %d GPUs; "+
-		"give --no-torchrun if the program starts its own workers, as Lightning does, "+
-		"or --procs %d --gpus 1 for a rank on each GPU\n", gpus, gpus)
+		"add --no-torchrun if the program starts its own workers, as Lightning does, "+
+		"or use --procs %d --gpus 1 for one rank per GPU\n", gpus, gpus)
 }
 
 // ignoresTorchrun reports whether a command plainly works with or without torchrun's variables.

@@ -133,7 +133,7 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 		return nil, err
 	}
 	if cmd.Flags().Changed("time") && spec.TimeLimitNs == 0 {
-		parse.Warn(cmd.ErrOrStderr(), "--time names no limit, so the job gets the default of your team if that has one")
+		parse.Warn(cmd.ErrOrStderr(), "--time does not set a limit, so the job gets your team's default time limit, if there is one")
 	}
 	spec.Preemptible = f.preemptible
 	spec.DistinctHosts = f.distinctHosts

@@ -24,7 +24,8 @@ import (
 func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []string) error {
 	hasFile := cmd.Flags().Changed("file")
 	if len(command) == 0 && !hasFile && !specflags.HasImage(cmd) {
-		return parse.Usagef("give the program after --, such as: muster submit --array 0-9 -- python3 trial.py; --name names the job")
+		return parse.Usagef("specify the program after --, such as: muster submit --array 0-9 -- python3 trial.py; " +
+			"use --name to name the job")
 	}
 	var log strings.Builder
 	beforeCommand := c.Args[:len(c.Args)-len(command)]
@@ -35,8 +36,8 @@ func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []
 	warnings := distinct(slices.Collect(strings.Lines(log.String()))) // roles repeat them
 	fmt.Fprint(cmd.ErrOrStderr(), strings.Join(warnings, ""))
 	for _, role := range fsm.RolesAfterEnd(plan.Request.Spec) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "muster: warning: role %s can never start: it waits until all primary roles have completed, "+
-			"which ends the job; add it to primary\n", role)
+		fmt.Fprintf(cmd.ErrOrStderr(), "muster: warning: role %s can never start: "+
+			"it waits for all primary roles to complete, and the job ends at that point; add it to primary\n", role)
 	}
 	if f.DryRun {
 		return Request{Job: plan}.dryRun(c, cmd)

@@ -180,7 +180,7 @@ func sendNamed(
 
 	numbered, err := send(naming{name: lookup.Stem(name), numbered: true, short: name})
 	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
-		return fmt.Errorf("%w; nor can the job get a number: %w", refused, err)
+		return fmt.Errorf("%w; adding a number to the name also failed: %w", refused, err)
 	}
 	if err == nil {
 		noteShortName(cmd, name, numbered)

@@ -52,7 +52,7 @@ another reason, such as a preemption or a restore. The job is never requeued.`,
 				return Request{World: req, Flags: f}.dryRun(c, cmd)
 			case !terminal.IsTerminal(cmd.InOrStdin()):
 				return base.WithCode(base.ExitUsage, errors.New(
-					"cannot open a shell: the input is no terminal; use 'ssh -t', or in a script 'muster submit --wait -- PROGRAM'"))
+					"cannot open a shell: stdin is not a terminal; use 'ssh -t', or use 'muster submit --wait -- PROGRAM' in a script"))
 			}
 			base.WarnUnused(cmd, "output", c.Output == "json", "the command prints only text")
 			return c.Connect(func(cluster *client.Cluster) error {
@@ -122,7 +122,7 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 	s.name = cmp.Or(created.World, f.Name)
 	s.generation = created.Generation
 	if !created.Changed {
-		return fmt.Errorf("cannot open a shell: job %s exists; enter it with 'muster exec %[1]s -t', or give another --name", s.name)
+		return fmt.Errorf("cannot open a shell: job %s exists; enter it with 'muster exec %[1]s -t', or choose another --name", s.name)
 	}
 	return nil
 }
@@ -138,7 +138,8 @@ func (s *shell) checkHosts(ctx context.Context) error {
 			return err
 		}
 		if len(page.Hosts) > 0 {
-			refusal = errors.New("cannot open a shell: all hosts refuse exec, as with --no-exec; use 'muster submit', or ask an operator")
+			refusal = errors.New("cannot open a shell: all hosts refuse exec, for example because of --no-exec; " +
+				"use 'muster submit', or ask an operator")
 		}
 		q.PageToken = page.NextPageToken
 		if q.PageToken == "" {

@@ -35,7 +35,7 @@ const (
 	quietPull = 3 * time.Second
 )
 
-var errGone = errors.New("is gone: it was deleted, or a state without it was restored; open a new shell")
+var errGone = errors.New("is gone: it was deleted, or the cluster was restored from a backup without it; open a new shell")
 
 // A shell is one run of `muster shell`. It creates a job, waits until rank 0 runs, attaches the
 // terminal to an exec beside that rank, and finally stops the job. shell_scripts.go describes how
@@ -68,7 +68,8 @@ func (s *shell) run(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (err 
 	defer s.stop()
 	err = s.attend(ctx)
 	for s.mayReplaceShell(ctx, err) {
-		fmt.Fprintf(s.cmd.ErrOrStderr(), "\nmuster: the shell has ended with the agent of its host; opening a new one in %s\n", s.name)
+		fmt.Fprintf(s.cmd.ErrOrStderr(), "\nmuster: the shell has ended because its host's agent stopped; "+
+			"opening a new one in %s\n", s.name)
 		err = s.attend(ctx)
 	}
 	if ctx.Err() != nil && daemon.SignalOf(ctx) == 0 { // SignalOf does not report the SIGHUP caught above
@@ -168,7 +169,7 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 		return failure == nil || client.RefusalOf(failure).GetReason() == musterv1.Reason_REASON_FULL
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = base.TimeoutError(s.name + " has not started within --timeout; ask for less, or wait longer")
+		err = base.TimeoutError(s.name + " has not started within --timeout; request fewer resources, or increase the timeout")
 	}
 	return running, cmp.Or(err, failure)
 }
@@ -242,9 +243,9 @@ func (s *shell) ended(world *musterv1.WorldView) error {
 	code, advice := base.ExitHostFault, "see 'muster explain "+s.name+"'"
 	switch cause.GetFault() {
 	case musterv1.Cause_FAULT_TIME_LIMIT:
-		code, advice = base.ExitTimeLimit, "give the next shell more --time"
+		code, advice = base.ExitTimeLimit, "specify a longer --time for the next shell"
 	case musterv1.Cause_FAULT_PREEMPTION:
-		advice = "a shell without --preemptible keeps its room"
+		advice = "omit --preemptible to keep a shell from being preempted"
 	}
 	if lacksTools(world) {
 		advice = "a shell needs mkfifo and sleep in its image; add them, or use 'muster submit --wait'"

@@ -81,7 +81,7 @@ func (w *shellWarnings) ofDrain(world *musterv1.WorldView, hosts []*musterv1.Hos
 	case w.drain == before, isAnyDraining(hosts):
 		return ""
 	case host == nil:
-		return fmt.Sprintf("the drain of host %s no longer ends %s", render.OneLine(before.host), world.GetWorld())
+		return fmt.Sprintf("the drain of host %s will no longer stop %s", render.OneLine(before.host), world.GetWorld())
 	}
 	why := ""
 	if plan.GetReason() != "" {

@@ -25,7 +25,7 @@ func TestShellWarnings_OfDrain(t *testing.T) {
 		{"the same plan", cordoned, time.Hour, 6 * time.Minute, ""},
 		{"its last minutes", cordoned, time.Hour, 5 * time.Minute, "shell-1 ends in 5m0s, when its host a is drained (fan); save your work before that"},
 		{"later in those", cordoned, time.Hour, time.Minute, ""},
-		{"a withdrawal", cordoned, 0, 0, "the drain of host a no longer ends shell-1"},
+		{"a withdrawal", cordoned, 0, 0, "the drain of host a will no longer stop shell-1"},
 		{"a short plan", cordoned, time.Minute, time.Minute, "shell-1 ends in 1m0s, when its host a is drained (fan); save your work before that"},
 		{"the drain", draining, 0, 0, ""},
 	} {

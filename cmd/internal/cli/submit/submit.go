@@ -154,7 +154,7 @@ func sendableEnvironment(
 	case len(f.Export) > 0:
 		return nil, fmt.Errorf("--export: %s", fsm.OpenHasNoEnvironment)
 	}
-	parse.Warn(cmd.ErrOrStderr(), "your environment stays behind: "+fsm.OpenHasNoEnvironment)
+	parse.Warn(cmd.ErrOrStderr(), "your environment is not passed to the job: "+fsm.OpenHasNoEnvironment)
 	return nil, nil
 }
 

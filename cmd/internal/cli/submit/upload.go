@@ -82,7 +82,8 @@ func warnOfOmittedFiles(stderr io.Writer, listing *archive.Listing, program *mus
 	startsInCopy := program.GetWorkingDirectory() == ""
 	for _, word := range append([]string{program.GetProgram()}, program.GetArgs()...) {
 		if startsInCopy && word != program.GetScript() && listing.Omits(word) {
-			parse.Warn(stderr, fmt.Sprintf("the command names %.200q, which --upload leaves behind; bring it back with ! in .musterignore", word))
+			parse.Warn(stderr, fmt.Sprintf("the command refers to %.200q, which --upload excludes; "+
+				"to include it, add a ! pattern to .musterignore", word))
 		}
 	}
 }
@@ -90,7 +91,7 @@ func warnOfOmittedFiles(stderr io.Writer, listing *archive.Listing, program *mus
 // packListing writes an archive into a file without a name, which even a kill does not leave
 // behind.
 func packListing(ctx context.Context, listing *archive.Listing, stderr io.Writer) (*os.File, *musterv1.Archive, error) {
-	const advice = "name another temporary directory in TMPDIR"
+	const advice = "set TMPDIR to another temporary directory"
 	file, err := os.CreateTemp("", "muster-upload-")
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w; %s", err, advice)

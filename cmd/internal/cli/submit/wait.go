@@ -70,7 +70,7 @@ func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 	if err == nil {
 		view, err = s.wait(ctx, s.name, s.created.GetGeneration(), client.UntilEnded)
 	}
-	goesOn := fmt.Sprintf("job %s goes on: follow it with 'muster logs %[1]s -f', or stop it with 'muster cancel %[1]s'", s.name)
+	goesOn := fmt.Sprintf("job %s continues: follow it with 'muster logs %[1]s -f', or stop it with 'muster cancel %[1]s'", s.name)
 	switch signal := daemon.SignalOf(ctx); {
 	case err == nil:
 	case signal != 0:
@@ -101,7 +101,7 @@ func (s submission[V]) outcomeIfForgotten(c *base.Globals, cmd *cobra.Command, w
 	if !isKnown {
 		return waitErr
 	}
-	parse.Warn(cmd.ErrOrStderr(), "job "+s.name+" is gone, so output may be missing; see the setting retention")
+	parse.Warn(cmd.ErrOrStderr(), "job "+s.name+" is gone, so output may be missing; see the retention setting")
 	if code == 0 {
 		return nil
 	}
