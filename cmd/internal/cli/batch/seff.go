@@ -115,7 +115,7 @@ func (r *jobRow) printMemoryEfficiency(t *render.Buffer) {
 func (r *jobRow) printGPUEfficiency(ctx context.Context, t *render.Buffer, cluster *client.Cluster) {
 	var busySum, points, peakBytes float64
 	for _, w := range r.worlds {
-		// An error leaves this world without samples. If no world has any, the output says "not available".
+		// A failed query adds no samples. Without any, the output says "not available".
 		stats, _ := cluster.Stats(ctx, &musterv1.StatsRequest{World: w.World, Generation: w.Generation})
 		for _, curve := range stats.GetCurves() {
 			for i, median := range curve.Median {
