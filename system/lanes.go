@@ -55,7 +55,7 @@ func (l *leadership) enterLanes(ctx context.Context, c *musterv1.Command) (leave
 		return l.answers.enter(ctx, rights, account, size) // a session has few, so none is refused
 	}
 	if !l.waiting.Take(rights, account, size, maxWaitingBytes) {
-		return nil, fmt.Errorf("%w: you have your share of waiting requests", ErrFull)
+		return nil, fmt.Errorf("%w: you or your team have too many pending requests", ErrFull)
 	}
 	defer l.waiting.Release(rights, account, size)
 	return l.requests.enter(ctx, rights, account, size)

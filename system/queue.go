@@ -236,7 +236,7 @@ func (s *System) CheckTimeLimit(ctx context.Context, caller *musterv1.Caller, q 
 	}
 	return Refused{&musterv1.Refusal{
 		Reason: musterv1.Reason_REASON_NOT_ALLOWED, Field: "time_limit_ns",
-		Message: fmt.Sprintf("cannot give job %s more time: its room is reserved for a job that waits; ask an operator without a team",
+		Message: fmt.Sprintf("cannot give job %s more time: its resources are reserved for a waiting job; ask an administrator",
 			q.GetWorld()),
 	}}
 }

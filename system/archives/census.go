@@ -137,7 +137,7 @@ func (s *Service) checkRemoval(ctx context.Context, remaining, live []string) er
 		return nil
 	}
 	names := slices.DeleteFunc(slices.Clone(remaining), func(server string) bool { return !lacking[server] })
-	return fmt.Errorf("%w: %d would lack a majority; see `muster status` for the disks of %s, and repeat this",
+	return fmt.Errorf("%w: %d would not be on a majority of them; check the disks of %s with `muster status`, and try again",
 		errUncopied, short, strings.Join(names, " and "))
 }
 

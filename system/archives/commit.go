@@ -64,7 +64,7 @@ func (s *Service) record(ctx context.Context, uploader *musterv1.Caller, a *must
 	}
 	defer s.changing.Release(1)
 	if _, now := s.servers(); !slices.Equal(now, voters) {
-		return refuse(musterv1.Reason_REASON_DROPPED, "the servers have changed meanwhile: try again")
+		return refuse(musterv1.Reason_REASON_DROPPED, "the set of servers changed during the upload: try again")
 	}
 	keep := &musterv1.Command_KeepArchive{KeepArchive: &musterv1.KeepArchive{Archive: a}}
 	out, err := s.cfg.Propose(ctx, &musterv1.Command{Body: keep, Caller: uploader})

@@ -25,7 +25,7 @@ const (
 )
 
 // ErrHeld means that a sender must come again, since the node has no room for its segment.
-var ErrHeld = errors.New("too much data of commands waits for its readers")
+var ErrHeld = errors.New("too much command data is waiting to be read")
 
 // flow divides the memory and the time of a node among streams. Safe for concurrent use.
 type flow struct {

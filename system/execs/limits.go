@@ -33,11 +33,14 @@ func (l *Limits) Take(caller string, r fsm.Rights, n int) (release func(), err e
 	defer l.mu.Unlock()
 	switch {
 	case l.callers[caller]+n > MaxOfCaller:
-		return nil, fmt.Errorf("you run %d commands already, and may run %d at a time: end some", l.callers[caller], MaxOfCaller)
+		return nil, fmt.Errorf("you are running %d commands, and the limit is %d concurrent commands; "+
+			"wait for one to finish", l.callers[caller], MaxOfCaller)
 	case l.total+n > maxOfLeader:
-		return nil, fmt.Errorf("the cluster runs %d commands already, and may run %d at a time: try again later", l.total, maxOfLeader)
+		return nil, fmt.Errorf("the cluster is running %d commands, and the limit is %d concurrent commands; "+
+			"try again later", l.total, maxOfLeader)
 	case !l.teams.Take(r, n, maxOfLeader):
-		return nil, fmt.Errorf("team %s has its share of the %d commands that may run at a time: end some", r.Team, maxOfLeader)
+		return nil, fmt.Errorf("team %s has reached its share of the limit of %d concurrent commands; "+
+			"wait for one to finish", r.Team, maxOfLeader)
 	}
 	if l.callers == nil {
 		l.callers = map[string]int{}

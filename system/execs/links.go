@@ -20,7 +20,7 @@ const (
 // Why the call of a caller or a host ends.
 var (
 	ErrOver  = errors.New("the command is over")
-	ErrAgain = errors.New("the caller or the host of the command has left or called anew")
+	ErrAgain = errors.New("the command's caller or host has disconnected or reconnected")
 )
 
 // Links connects the callers of commands that can resume with their hosts. The zero value has none.

@@ -47,11 +47,11 @@ func (s *Service) Dump(ctx context.Context, w *musterv1.WorldRecord, rank *uint3
 		Notes:  missing.first(),
 	}
 	if len(runs) > maxDumped {
-		const note = "ranks from %d on are only in the groups of equal stacks: name a rank to see all of it"
+		const note = "ranks from %d on appear only in the groups of identical stacks: specify a rank to see its full dump"
 		r.Notes = append(r.Notes, fmt.Sprintf(note, runs[maxDumped].Rank))
 	}
 	if len(r.Groups) > maxExamples {
-		r.Notes = append(r.Notes, fmt.Sprintf("only %d groups have their stacks: name a rank to see it", maxExamples))
+		r.Notes = append(r.Notes, fmt.Sprintf("stacks are shown for only %d groups: specify a rank to see its stack", maxExamples))
 	}
 	if len(runs) > maxGrouped {
 		r.Notes = append(r.Notes, omitted(runs[maxGrouped].Rank))
@@ -62,7 +62,7 @@ func (s *Service) Dump(ctx context.Context, w *musterv1.WorldRecord, rank *uint3
 // dumpRun returns the dump of a run, or adds a note and returns nil.
 func (s *Service) dumpRun(ctx context.Context, run *musterv1.OutputRun, missing *notes) *musterv1.RankDump {
 	if ctx.Err() != nil {
-		missing.add(run.Rank, "no time was left for a dump; name a rank to see it")
+		missing.add(run.Rank, "the dump timed out before it reached this rank; specify a rank to see its dump")
 		return nil
 	}
 	m, err := s.query(ctx, &musterv1.OutputQuery{Run: run, Dump: true})
@@ -78,5 +78,5 @@ func (s *Service) dumpRun(ctx context.Context, run *musterv1.OutputRun, missing 
 }
 
 func omitted(from uint32) string {
-	return fmt.Sprintf("ranks from %d on are omitted: name a rank to see it", from)
+	return fmt.Sprintf("ranks from %d on are omitted: specify a rank to see it", from)
 }

@@ -28,10 +28,10 @@ type position = musterv1.LogsCursor_Position
 func ParseCursor(encoded []byte) (*musterv1.LogsCursor, error) {
 	c := &musterv1.LogsCursor{}
 	if len(encoded) > maxCursor || proto.Unmarshal(encoded, c) != nil || len(c.Positions) > maxFollowed+1 || c.Rank > allRanks {
-		return nil, errors.New("is malformed: use that of the previous response")
+		return nil, errors.New("is malformed: use the cursor from the previous response")
 	}
 	if c.Overflowed && c.Following {
-		return nil, fmt.Errorf("cannot follow more than %d ranks at once: name a rank", maxFollowed)
+		return nil, fmt.Errorf("cannot follow more than %d ranks at a time: specify a rank", maxFollowed)
 	}
 	return c, nil
 }
@@ -68,10 +68,11 @@ func (s *Service) Logs(ctx context.Context, w *musterv1.WorldRecord, q *musterv1
 	more := p.fill(ctx)
 	r := &musterv1.LogsResponse{Chunks: p.chunks, Notes: p.notes.sentences(), More: more, Ended: !more && !c.Open}
 	if w.Spec.GetExec() == nil && len(c.Positions) == 0 {
-		r.Notes = append(r.Notes, "the job has no program that hosts run, so the cluster has no output of it")
+		r.Notes = append(r.Notes, "the job's program is not run by hosts, so the cluster does not have its output")
 	}
 	if q.Attempt != 0 && uint64(q.Attempt)+maxRuns <= uint64(w.Attempt) && !more && len(c.Positions) == 0 && !c.Overflowed {
-		r.Notes = append(r.Notes, fmt.Sprintf("attempt %d has no output that is kept: a rank keeps its %d newest runs", q.Attempt, maxRuns))
+		r.Notes = append(r.Notes, fmt.Sprintf("the output of attempt %d is no longer kept: "+
+			"a rank keeps only its %d newest runs", q.Attempt, maxRuns))
 	}
 	if !more {
 		c.Rank, c.Until, c.Following, c.Open = 0, 0, true, false
@@ -216,7 +217,7 @@ func (p *page) add(one piece) {
 		p.notes.unread(from, one.err)
 	}
 	if skipped := e.Offset - one.at.GetOffset(); skipped > 0 && (one.at != nil || p.request.LastLines == nil && one.err == nil) {
-		p.notes.add(rank, "%d bytes are skipped that are no longer kept", skipped)
+		p.notes.add(rank, "skipped %d bytes that are no longer kept", skipped)
 	}
 	if one.at == nil && p.request.Attempt == 0 && p.request.AtUnixMs == 0 && !from.running && from.run.Attempt < p.world.Attempt {
 		p.notes.add(rank, "the latest output is from a run that began in attempt %d", from.run.Attempt)

@@ -73,7 +73,7 @@ func (s *Service) Stats(
 		r.Notes = append(r.Notes, omitted(ranks[maxCharted][0].run.Rank))
 	}
 	if w.Spec.GetExec() == nil && len(ranks) == 0 {
-		r.Notes = append(r.Notes, "the job has no program that hosts run, so the cluster has no curves of it")
+		r.Notes = append(r.Notes, "the job's program is not run by hosts, so the cluster has no curves for it")
 	}
 	return r
 }
@@ -137,7 +137,7 @@ func (s *Service) chartRun(ctx context.Context, c *chart, run *musterv1.OutputRu
 	}
 	switch {
 	case err != nil && ctx.Err() != nil:
-		c.notes.add(run.Rank, "no time was left to read all curves; name a rank, or a shorter time")
+		c.notes.add(run.Rank, "timed out before all curves were read; specify a rank, or a shorter period")
 	case err != nil:
 		c.notes.add(run.Rank, "no curves from host %s: %v", run.Machine, err)
 	case series.Damaged:

@@ -82,7 +82,7 @@ func (p *packer) packFile(ctx context.Context, e entry) error {
 			return err
 		}
 		if e.size <= bufferBytes && hasCredential(piece) {
-			p.notef("%q stays behind: it has a secret or a token of Muster", e.name)
+			p.notef("%q is not uploaded: it contains a Muster secret or token", e.name)
 			p.Files--
 			return nil
 		}

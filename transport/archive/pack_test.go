@@ -181,7 +181,7 @@ func TestPack_LeavesCredentialsAndPipes(t *testing.T) {
 	require.Len(t, l.Notes, 7)
 	require.Equal(t, 2, l.Files)
 	require.Subset(t, l.Notes, []string{
-		`"pipe" stays behind: it is a socket, a pipe or a device`, `"secret" stays behind: it has a secret or a token of Muster`,
+		`"pipe" is not uploaded: it is a socket, a pipe or a device`, `"secret" is not uploaded: it contains a Muster secret or token`,
 	})
 }
 
@@ -195,11 +195,11 @@ func TestScan_Refusals(t *testing.T) {
 	for name, size := range map[string]int64{"data/a": 3 << 30, "data/b": 1 << 29, "model.pt": 1 << 20} {
 		require.NoError(t, os.Truncate(filepath.Join(dir, name), size))
 	}
-	refuses(dir, `its files have 3.5 GiB, and the cluster accepts 1 MiB; the largest are "data/" (3.5 GiB), "data/a" (3 GiB), `+
+	refuses(dir, `its files total 3.5 GiB, but the cluster accepts at most 1 MiB; the largest are "data/" (3.5 GiB), "data/a" (3 GiB), `+
 		`"data/b" (512 MiB), "model.pt" (1 MiB); list what the job does not need in .musterignore`)
 	refuses(filepath.Join(dir, "train.py"), "not a directory")
 	refuses(filepath.Join(dir, "missing"), "no such file")
-	refuses(create(t, map[string]string{"data": "-> .."}), `the link "data" leads outside, to ".."; replace it by a copy, or list it in .musterignore`)
+	refuses(create(t, map[string]string{"data": "-> .."}), `the link "data" leads outside, to ".."; replace it with a copy, or list it in .musterignore`)
 	refuses(create(t, map[string]string{"here": "-> .", "up": "-> here/.."}), `the link "up" leads outside`)
 	refuses(create(t, map[string]string{".venv/pyvenv.cfg": "", ".venv/bin/python": "-> /bin/sh"}), `list ".venv/" in .musterignore`)
 }

@@ -49,7 +49,7 @@ func Scan(ctx context.Context, dir string, limit uint64) (*Listing, error) {
 		return nil, reasonOf(err)
 	}
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
-		return nil, errors.New("it is not a directory; give the one that contains it")
+		return nil, errors.New("it is not a directory; specify the directory that contains it")
 	}
 	ig, err := ignoresAbove(dir)
 	if err != nil {
@@ -61,7 +61,8 @@ func Scan(ctx context.Context, dir string, limit uint64) (*Listing, error) {
 	}
 	slices.SortFunc(l.entries, func(a, b entry) int { return strings.Compare(a.name, b.name) })
 	if l.Bytes > limit {
-		return nil, fmt.Errorf("its files have %s, and the cluster accepts %s; the largest are %s; list what the job does not need in %s",
+		return nil, fmt.Errorf("its files total %s, but the cluster accepts at most %s; the largest are %s; "+
+			"list what the job does not need in %s",
 			SizeText(l.Bytes), SizeText(limit), l.largest(func(e entry) uint64 { return uint64(e.size) }, SizeText), musterIgnore)
 	}
 	return l, nil
@@ -142,7 +143,7 @@ func (l *Listing) add(name string, found fs.DirEntry) (err error) {
 		l.Files++
 		l.Bytes = max(l.Bytes, l.Bytes+uint64(e.size)) // sparse files could overflow the sum
 	default:
-		l.notef("%q stays behind: it is a socket, a pipe or a device", name)
+		l.notef("%q is not uploaded: it is a socket, a pipe or a device", name)
 		return nil
 	}
 	if !fits(name) {
@@ -163,7 +164,7 @@ func (l *Listing) notef(format string, args ...any) {
 	if len(l.Notes) < maxNotes {
 		l.Notes = append(l.Notes, fmt.Sprintf(format, args...))
 	} else if len(l.Notes) == maxNotes {
-		l.Notes = append(l.Notes, "more entries stay behind for such reasons")
+		l.Notes = append(l.Notes, "more entries are not uploaded, for similar reasons")
 	}
 }
 
@@ -182,7 +183,7 @@ func (l *Listing) targetOf(name string) (string, error) {
 			return direct, nil
 		}
 	}
-	advice := "replace it by a copy, or list it in " + musterIgnore
+	advice := "replace it with a copy, or list it in " + musterIgnore
 	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
 		if _, err := os.Lstat(l.pathOf(path.Join(dir, "pyvenv.cfg"))); err == nil {
 			advice = fmt.Sprintf("a virtual environment does not work elsewhere, so list %q in %s", dir+"/", musterIgnore)

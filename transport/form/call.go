@@ -25,7 +25,7 @@ const (
 func stop(q *musterv1.StopRequest) error {
 	switch {
 	case q.GetEverything() && len(q.GetWorlds()) > 0:
-		return Invalid("worlds", "everything and worlds exclude each other")
+		return Invalid("worlds", "everything and worlds are mutually exclusive")
 	case !q.GetEverything() && len(q.GetWorlds()) == 0:
 		return Invalid("worlds", "is empty: name the worlds to stop, or set everything")
 	}
@@ -42,11 +42,11 @@ func restart(q *musterv1.RestartRequest) error {
 	ranks := q.GetRanks()
 	switch {
 	case q.GetAll() && len(ranks) > 0:
-		return Invalid("ranks", "all and ranks exclude each other")
+		return Invalid("ranks", "all and ranks are mutually exclusive")
 	case q.GetResume() != nil && (!q.GetAll() || q.GetExec() != nil):
-		return Invalid("resume", "needs all, and excludes exec")
+		return Invalid("resume", "requires all, and cannot be combined with exec")
 	case q.GetRequeue() && (!q.GetAll() || q.GetExec() != nil || q.GetResume() != nil):
-		return Invalid("requeue", "needs all, and excludes exec and resume")
+		return Invalid("requeue", "requires all, and cannot be combined with exec or resume")
 	case len(ranks) > maxRestarted:
 		return Invalid("ranks", "%d: at most %d; set all, or send several requests", len(ranks), maxRestarted)
 	}
@@ -76,7 +76,7 @@ func ascending(ranks []uint32) error {
 			return err
 		}
 		if i > 0 && ranks[i-1] >= r {
-			return Invalid("ranks", "%d after %d: must be ascending, each once", r, ranks[i-1])
+			return Invalid("ranks", "%d after %d: must be in ascending order, without duplicates", r, ranks[i-1])
 		}
 	}
 	return nil
@@ -85,7 +85,7 @@ func ascending(ranks []uint32) error {
 func start(q *musterv1.StartRequest) error {
 	execution := q.GetExecutionId()
 	if len(execution) == 0 || len(execution) > maxExecutionID {
-		return Invalid("execution_id", "%d bytes: draw 1 to %d printable ones", len(execution), maxExecutionID)
+		return Invalid("execution_id", "%d bytes: must be 1 to %d random printable bytes", len(execution), maxExecutionID)
 	}
 	if strings.ContainsFunc(execution, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return Invalid("execution_id", "%q: draw printable characters", execution)

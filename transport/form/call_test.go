@@ -96,7 +96,7 @@ func TestCheck_Exec(t *testing.T) {
 		{"a name twice", func(e exec) { e.Variables = append(e.Variables, &musterv1.Label{Key: "A"}) }, "spec.exec.variables", `"A" is given twice`},
 		{"NUL in a variable", func(e exec) { e.Variables[1].Value = "\x00" }, "spec.exec.variables", "_b2 has a NUL"},
 		{"agent's directory", func(e exec) { e.WorkingDirectory = "" }, "", ""},
-		{"a relative directory", func(e exec) { e.WorkingDirectory = "srv" }, "spec.exec.working_directory", "begins with /"},
+		{"a relative directory", func(e exec) { e.WorkingDirectory = "srv" }, "spec.exec.working_directory", "absolute path"},
 		{"NUL in the directory", func(e exec) { e.WorkingDirectory = "/\x00" }, "spec.exec.working_directory", "NUL"},
 		{"a long directory", func(e exec) { e.WorkingDirectory = strings.Repeat("/", 4097) }, "spec.exec.working_directory", "at most 4096"},
 		{"1,024 devices", func(e exec) { e.DevicesPerProc = 1024 }, "", ""},
@@ -184,7 +184,7 @@ func TestCheck_Hosts(t *testing.T) {
 		{"a very long name", func(q q) { q.Host = strings.Repeat("h", 257) }, "host", "at most 256"},
 		{"a long reason", func(q q) { q.Reason = strings.Repeat("r", 1025) }, "reason", "at most 1024"},
 		{"negative time", func(q q) { q.ProcTimeoutNs = -1 }, "proc_timeout_ns", "0 to a year"},
-		{"no meta", func(q q) { q.Meta = nil }, "meta.id", "draw 16"},
+		{"no meta", func(q q) { q.Meta = nil }, "meta.id", "generate 16"},
 	})
 	checkForms(t, func() *musterv1.HostsRequest { return &musterv1.HostsRequest{Hosts: []string{"a"}} },
 		[]form[*musterv1.HostsRequest]{
@@ -217,14 +217,14 @@ func TestCheck_Restart(t *testing.T) {
 	checkForms(t, good, []form[q]{
 		{"those that failed", func(q q) { q.Ranks = nil }, "", ""},
 		{"all", func(q q) { q.Ranks, q.All = nil, true }, "", ""},
-		{"all and some", func(q q) { q.All = true }, "ranks", "exclude"},
+		{"all and some", func(q q) { q.All = true }, "ranks", "mutually exclusive"},
 		{"10,000", func(q q) { q.Ranks = ascending(10000) }, "", ""},
 		{"10,001", func(q q) { q.Ranks = ascending(10001) }, "ranks", "at most 10000"},
 		{"descending", func(q q) { q.Ranks = []uint32{3, 2} }, "ranks", "2 after 3"},
-		{"twice", func(q q) { q.Ranks = []uint32{3, 3} }, "ranks", "each once"},
+		{"twice", func(q q) { q.Ranks = []uint32{3, 3} }, "ranks", "without duplicates"},
 		{"rank 2^24", func(q q) { q.Ranks = []uint32{1 << 24} }, "ranks", "below 16777216"},
 		{"no world", func(q q) { q.World = "" }, "world", "1 to 63 runes"},
-		{"no meta", func(q q) { q.Meta = nil }, "meta.id", "draw 16"},
+		{"no meta", func(q q) { q.Meta = nil }, "meta.id", "generate 16"},
 	})
 }
 
@@ -232,7 +232,7 @@ func TestCheck_DeleteStartAndReads(t *testing.T) {
 	checkForms(t, func() *musterv1.DeleteWorldRequest { return &musterv1.DeleteWorldRequest{Meta: goodMeta(), World: "w"} },
 		[]form[*musterv1.DeleteWorldRequest]{
 			{"no world", func(q *musterv1.DeleteWorldRequest) { q.World = "" }, "world", "1 to 63 runes"},
-			{"no meta", func(q *musterv1.DeleteWorldRequest) { q.Meta = nil }, "meta.id", "draw 16"},
+			{"no meta", func(q *musterv1.DeleteWorldRequest) { q.Meta = nil }, "meta.id", "generate 16"},
 		})
 	checkForms(t, func() *musterv1.StartRequest { return &musterv1.StartRequest{Meta: goodMeta(), ExecutionId: "e-1"} },
 		[]form[*musterv1.StartRequest]{
@@ -240,7 +240,7 @@ func TestCheck_DeleteStartAndReads(t *testing.T) {
 			{"65 bytes", func(q *musterv1.StartRequest) { q.ExecutionId = strings.Repeat("e", 65) }, "execution_id", "1 to 64"},
 			{"none", func(q *musterv1.StartRequest) { q.ExecutionId = "" }, "execution_id", "1 to 64"},
 			{"not printable", func(q *musterv1.StartRequest) { q.ExecutionId = "e\x1b" }, "execution_id", "printable"},
-			{"no meta", func(q *musterv1.StartRequest) { q.Meta = nil }, "meta.id", "draw 16"},
+			{"no meta", func(q *musterv1.StartRequest) { q.Meta = nil }, "meta.id", "generate 16"},
 		})
 	checkForms(t, func() *musterv1.ViewStopRequest { return &musterv1.ViewStopRequest{Operation: 1, Skip: 1000} },
 		[]form[*musterv1.ViewStopRequest]{

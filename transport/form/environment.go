@@ -26,7 +26,7 @@ func environment(e *musterv1.Environment) error {
 	for rest := e.Variables; len(rest) > 0; {
 		variable, after, ends := bytes.Cut(rest, []byte{0})
 		if !ends || bytes.IndexByte(variable, '=') < 1 {
-			return Invalid(field, "each variable must be NAME=value, with a byte 0 after it")
+			return Invalid(field, "each variable must be NAME=value, followed by a NUL byte")
 		}
 		rest = after
 	}
@@ -50,9 +50,9 @@ func numbered(q *musterv1.UpsertWorldRequest) error {
 	case !q.GetNumbered():
 		return nil
 	case q.Again || q.LabelsOnly:
-		return Invalid("numbered", "creates a new world, so it excludes again and labels_only")
+		return Invalid("numbered", "creates a new world, so it cannot be combined with again or labels_only")
 	case n > fsm.MaxPrefixRunes:
-		return Invalid("spec.world", "%d runes: at most %d, since the cluster appends a number", n, fsm.MaxPrefixRunes)
+		return Invalid("spec.world", "%d characters: at most %d, since the cluster appends a number", n, fsm.MaxPrefixRunes)
 	}
 	return nil
 }

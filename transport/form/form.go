@@ -146,7 +146,7 @@ func meta(m *musterv1.RequestMeta) error {
 
 func random(field string, b []byte, each string) error {
 	if len(b) != randomID {
-		return Invalid(field, "%d bytes: draw %d random ones for each %s", len(b), randomID, each)
+		return Invalid(field, "%d bytes: generate %d random bytes for each %s", len(b), randomID, each)
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func imageUsage(u *musterv1.HostUsage) error {
 func imageLogins(logins []*musterv1.ImageLogin, runsAgain bool) error {
 	const field = "image_logins"
 	if len(logins) > 0 && !runsAgain {
-		return Invalid(field, "only a job that runs again takes them: omit them")
+		return Invalid(field, "are only accepted when a job runs again: omit them")
 	}
 	err := atMost(field, len(logins), fsm.MaxRoles)
 	for _, login := range logins {

@@ -28,7 +28,7 @@ func jobRequest(m proto.Message) error {
 			text("scale.role", q.GetScale().GetRole(), maxName), imageLogins(q.ImageLogins, q.GetRetry() != nil || q.GetAgain() != nil))
 	case *musterv1.JobsRequest:
 		if q.GetJob() == "" && q.GetGeneration() != 0 {
-			return Invalid("generation", "is that of one job: name the job")
+			return Invalid("generation", "requires a job: specify the job's name")
 		}
 		return cmp.Or(optionalJob(q.GetJob()), text("page_token", q.GetPageToken(), maxName))
 	case *musterv1.ListJobsRequest:
@@ -47,7 +47,7 @@ func jobRequest(m proto.Message) error {
 
 func listJobs(q *musterv1.ListJobsRequest) error {
 	if q.GetEndedWithinNs() < 0 {
-		return Invalid("ended_within_ns", "is negative: use 0 for only the living jobs")
+		return Invalid("ended_within_ns", "is negative: use 0 to list only jobs that have not ended")
 	}
 	err := cmp.Or(size(q), text("owner", q.GetOwner(), maxName), text("team", q.GetTeam(), maxName), labels("labels", q.GetLabels()),
 		atMost("statuses", len(q.GetStatuses()), maxKinds), atMost("patterns", len(q.GetPatterns()), maxPatterns))
@@ -67,7 +67,7 @@ func optionalJob(name string) error {
 func submitJob(q *musterv1.SubmitJobRequest) error {
 	spec := q.GetSpec()
 	if n := utf8.RuneCountInString(spec.GetJob()); q.GetNumbered() && n > fsm.MaxPrefixRunes {
-		return Invalid("spec.job", "%d runes: at most %d, since the cluster appends a number", n, fsm.MaxPrefixRunes)
+		return Invalid("spec.job", "%d characters: at most %d, since the cluster appends a number", n, fsm.MaxPrefixRunes)
 	}
 	if err := cmp.Or(write(q, q.GetMeta()), world("spec.job", spec.GetJob()), environment(spec.GetEnvironment())); err != nil {
 		return err

@@ -23,7 +23,7 @@ func callerLease(lease *musterv1.CallerLease) error {
 
 func leaseID(field string, id []byte) error {
 	if len(id) != leaseBytes {
-		return Invalid(field, "%d bytes: give %d random ones", len(id), leaseBytes)
+		return Invalid(field, "%d bytes: must be %d random bytes", len(id), leaseBytes)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func (s Submitter) mailName() string {
 // servers may send to, in lower case. The first one completes a name without "@".
 func MailAddresses(to []string, by Submitter, domains []string) (addresses []string, _ error) {
 	if len(domains) == 0 {
-		return nil, errors.New("this cluster sends no mail: use --notify, or ask an administrator for a mail relay")
+		return nil, errors.New("this cluster does not send email: use --notify, or ask an administrator to set up a mail relay")
 	}
 	if len(to) == 0 {
 		to = []string{by.mailName()}
@@ -46,7 +46,8 @@ func MailAddresses(to []string, by Submitter, domains []string) (addresses []str
 		name, domain, _ := strings.Cut(recipient, "@")
 		domain = cmp.Or(strings.ToLower(domain), domains[0])
 		if !slices.Contains(domains, domain) {
-			return nil, fmt.Errorf("this cluster sends no mail to %s: give --mail-user an address at %s", recipient, strings.Join(domains, " or "))
+			return nil, fmt.Errorf("this cluster does not send email to %s: "+
+				"set --mail-user to an address at %s", recipient, strings.Join(domains, " or "))
 		}
 		if address := name + "@" + domain; !slices.Contains(addresses, address) {
 			addresses = append(addresses, address)

@@ -18,9 +18,9 @@ func afterNumber(prefix string, numbered bool, after *string) error {
 	case after == nil:
 		return nil
 	case !numbered:
-		return Invalid(field, "the name gets no number: set numbered")
+		return Invalid(field, "the name is not numbered: set numbered")
 	case utf8.RuneCountInString(prefix+*after) > fsm.MaxPrefixRunes:
-		return Invalid(field, "the name is too long: give at most %d runes besides the number", fsm.MaxPrefixRunes)
+		return Invalid(field, "the name is too long: use at most %d characters, not counting the number", fsm.MaxPrefixRunes)
 	}
 	return world(field, fsm.NumberedName(prefix, "1", after))
 }

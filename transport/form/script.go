@@ -23,7 +23,8 @@ func storedScript(e *musterv1.Environment, programs ...*musterv1.Exec) error {
 	case isNamed && !hasScript && !isEncrypted:
 		return Invalid("spec.exec.script", "the job has no stored script: put the file into environment.script")
 	case hasScript && !isNamed:
-		return Invalid("spec.environment.script", "no command uses it: put its word of the command into exec.script")
+		return Invalid("spec.environment.script", "the command does not use it: "+
+			"set exec.script to the word of the command that names the script")
 	}
 	return nil
 }
@@ -38,9 +39,9 @@ func scriptWord(exec *musterv1.Exec) error {
 	launcher := filepath.Base(exec.Program)
 	switch {
 	case !slices.Contains(exec.Args, word):
-		return Invalid(field, "%.80q is no word of the command: give the program, or one of its arguments", word)
+		return Invalid(field, "%.80q is not part of the command: specify the program, or one of its arguments", word)
 	case exec.Mpirun && (launcher == "mpirun" || launcher == "mpiexec"):
-		return Invalid(field, "%s would pass other hosts the path of a copy that they lack: use --upload", launcher)
+		return Invalid(field, "%s would pass the path of a local copy to other hosts, which do not have it: use --upload", launcher)
 	}
 	return nil
 }

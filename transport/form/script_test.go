@@ -43,16 +43,16 @@ func TestScript_IsStoredAndNamed(t *testing.T) {
 		named + ` environment {sealed: "from a node"}`:   "",
 		named: "has no stored script",
 		named + ` environment {variables: "A=1\0" sealed: "ignored"}`: "has no stored script",
-		plain + stored:    "no command uses it",
-		stored:            "no command uses it",
-		misnamed + stored: "is no word of the command",
+		plain + stored:    "the command does not use it",
+		stored:            "the command does not use it",
+		misnamed + stored: "is not part of the command",
 		`exec {program: "mpirun" args: "a.py" script: "a.py" mpirun: true}` + stored: "use --upload",
 	} {
 		requireVerdict(t, want, checkWorldText(t, fields), fields)
 	}
 	require.NoError(t, checkJobText(t, stored, plain, named))
 	require.ErrorContains(t, checkJobText(t, "", plain, named), "has no stored script")
-	require.ErrorContains(t, checkJobText(t, stored, plain, plain), "no command uses it")
+	require.ErrorContains(t, checkJobText(t, stored, plain, plain), "the command does not use it")
 	require.ErrorContains(t, checkJobText(t, stored, named, misnamed), "role q")
 
 	full := &musterv1.Environment{Script: make([]byte, fsm.MaxEnvironment)}

@@ -70,7 +70,7 @@ func session(m *musterv1.SessionRequest) error {
 	case *musterv1.SessionRequest_Interest:
 		return interest(body.Interest)
 	}
-	return Invalid("body", "has nothing that this version knows")
+	return Invalid("body", "has no field that this version recognizes")
 }
 
 func confirm(c *musterv1.Confirm) error {

@@ -35,7 +35,7 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 	}
 	if q.GetAgain() {
 		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 || q.LabelsOnly {
-			return Invalid("again", "the world runs as it was: set only spec.world")
+			return Invalid("again", "the world runs again unchanged: set only spec.world")
 		}
 		return cmp.Or(write(q, q.GetMeta()), world("spec.world", spec.GetWorld()))
 	}
@@ -87,7 +87,7 @@ func receiver(field, text string) error {
 		return wrap(field, err)
 	}
 	if u, err := url.Parse(text); err != nil || u.Hostname() == "" {
-		return Invalid(field, "%.80q: is no URL with a host, such as http://10.0.0.9:8000/muster", text)
+		return Invalid(field, "%.80q: is not a URL with a host, such as http://10.0.0.9:8000/muster", text)
 	}
 	return nil
 }
@@ -98,7 +98,7 @@ func shape(spec *musterv1.WorldSpec) error {
 	case shape == nil:
 		return Invalid("spec.shape", "is missing: give dimensions, or open")
 	case shape.GetOpen() && len(shape.GetDims()) > 0:
-		return Invalid("spec.shape", "open and dimensions exclude each other")
+		return Invalid("spec.shape", "open and dimensions are mutually exclusive")
 	case shape.GetOpen():
 		return nil
 	case len(shape.GetDims()) > maxDims:
@@ -134,7 +134,7 @@ func exec(spec *musterv1.WorldSpec) error {
 	case program == "" && exec.Image == nil:
 		return Invalid("spec.exec.program", "is empty: name the program that hosts start")
 	case dir != "" && !strings.HasPrefix(dir, "/"):
-		return Invalid("spec.exec.working_directory", "%.80q: give a path that begins with /, since each host has a directory of its own", dir)
+		return Invalid("spec.exec.working_directory", "%.80q: specify an absolute path, since each host has its own working directory", dir)
 	}
 	if _, known := musterv1.Exec_SignalTo_name[int32(exec.GetSignalTo())]; !known {
 		return Invalid("spec.exec.signal_to", "%d: no such receiver of signals", exec.GetSignalTo())
@@ -150,7 +150,8 @@ func exec(spec *musterv1.WorldSpec) error {
 		size += len(v.GetKey()) + len(v.GetValue())
 	}
 	if size > maxCommand {
-		return Invalid("spec.exec.args", "%d bytes with the variables: at most %d; put more into a file that the program reads", size, maxCommand)
+		return Invalid("spec.exec.args", "%d bytes with the variables: at most %d; "+
+			"put larger input in a file that the program reads", size, maxCommand)
 	}
 	return cmp.Or(
 		path("spec.exec.program", program), path("spec.exec.working_directory", dir),
@@ -178,7 +179,7 @@ func secrets(vs []*musterv1.SecretVariable) error {
 	for i, v := range vs {
 		switch {
 		case !variableName.MatchString(v.GetName()) || i > 0 && vs[i-1].GetName() == v.GetName():
-			return Invalid(field, "name %.80q: give each once, with a letter or _, then letters, digits and _", v.GetName())
+			return Invalid(field, "name %.80q: specify each name once, and use a letter or _, then letters, digits and _", v.GetName())
 		case len(v.GetValue()) > maxSecretBytes || hasNUL(string(v.GetValue())):
 			return Invalid(field, "%.80s has a NUL byte, or more than %d bytes", v.GetName(), maxSecretBytes)
 		}

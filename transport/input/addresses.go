@@ -47,7 +47,7 @@ func HostPort(address string) (host, port string, err error) {
 	case port == "" && strings.Trim(host, "0123456789") == "":
 		return "", "", fmt.Errorf("this is a port without a host; give host:port, such as 127.0.0.1:%s", host)
 	case badPort != nil:
-		return "", "", errors.New("the port is no number up to 65535; give host:port")
+		return "", "", errors.New("the port is not a number up to 65535; give host:port")
 	}
 	return host, port, nil
 }

@@ -75,7 +75,7 @@ func expandRanges(list string, most int) (numbers []string, err error) {
 		first, err1 := strconv.ParseUint(from, 10, 64)
 		last, err2 := strconv.ParseUint(to, 10, 64)
 		if err1 != nil || err2 != nil || last < first || len(from) > maxEntry {
-			return nil, fmt.Errorf("%.40q is no ascending range; write it as Slurm does, such as node[1-4,7]", part)
+			return nil, fmt.Errorf("%.40q is not an ascending range; write it as Slurm does, such as node[1-4,7]", part)
 		}
 		if last-first >= uint64(max(most-len(numbers), 0)) {
 			return nil, errTooMany

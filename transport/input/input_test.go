@@ -34,9 +34,9 @@ func TestServers(t *testing.T) {
 	}
 	for list, cause := range map[string]string{
 		"7380":                      "a port without a host",
-		"a:99999":                   "the port is no number up to 65535",
-		"a:-1":                      "the port is no number",
-		"a:73eighty":                "the port is no number",
+		"a:99999":                   "the port is not a number up to 65535",
+		"a:-1":                      "the port is not a number",
+		"a:73eighty":                "the port is not a number",
 		"::1:7380":                  "write [::1]:7380",
 		"a:1:2":                     "give host:port",
 		"a/b":                       "give host:port",
@@ -44,8 +44,8 @@ func TestServers(t *testing.T) {
 		"https://":                  "give host:port",
 		"https://ann@a":             "give host:port",
 		"node[1-3":                  "give host:port",
-		"node[3-1]":                 "no ascending range",
-		"n[0-99999999999999999999]": "no ascending range",
+		"node[3-1]":                 "not an ascending range",
+		"n[0-99999999999999999999]": "not an ascending range",
 		"n[0-9223372036854775807]":  "at most 262144 hosts",
 		"n[1-600]m[1-600]":          "at most 262144 hosts",
 		"m[1],n[1-262144]":          "at most 262144 hosts",

@@ -135,7 +135,8 @@ func (v *accessService) Rotate(ctx context.Context, q *musterv1.RotateRequest) (
 	})
 	if len(without) > 0 {
 		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS,
-			"cannot rotate: no new secret is confirmed by %s; run 'muster secret new --add FILE', and copy the file to all nodes", Names(without))
+			"cannot rotate: a new secret has not been confirmed by %s; "+
+				"run 'muster secret new --add FILE', and copy the file to all nodes", Names(without))
 	}
 	if now, err = v.change(ctx, &musterv1.Command{Body: &musterv1.Command_Rotate{Rotate: q}}); err != nil {
 		return nil, err
@@ -155,7 +156,8 @@ func (v *accessService) Retire(ctx context.Context, q *musterv1.RetireRequest) (
 			return nil, err
 		}
 		if cut := slices.Concat(prefixed("node ", behind), outdated); len(cut) > 0 {
-			return nil, wouldCutOff("retire the secret", cut, "let each run a command, and replace tokens that are not in a login")
+			return nil, wouldCutOff("retire the secret", cut, "have each of them run a command, "+
+				"and replace any tokens that are not stored in a login")
 		}
 	}
 	if err := v.s.reseal(ctx, now); err != nil {

@@ -151,7 +151,7 @@ func (s *Server) refuseTurn(r admit.Request, why error) error {
 	}
 	return system.Refused{Refusal: &musterv1.Refusal{
 		Reason: musterv1.Reason_REASON_FULL,
-		Message: fmt.Sprintf("node %s is busy, and this call (%s) was not applied: %v; make fewer calls at once, and retry",
+		Message: fmt.Sprintf("node %s is busy, and this call (%s) was not applied: %v; make fewer concurrent calls, and retry",
 			s.cfg.Node.Name(), r.Method, why),
 	}}
 }

@@ -78,7 +78,7 @@ func (p archivePeers) client(server string) (musterv1grpc.ArchiveServiceClient, 
 			return musterv1grpc.NewArchiveServiceClient(conn), err
 		}
 	}
-	return nil, fmt.Errorf("%.80q is no server of this cluster", server)
+	return nil, fmt.Errorf("%.80q is not a server of this cluster", server)
 }
 
 func (p archivePeers) Held(ctx context.Context, server string, a *musterv1.Archive) (held []archives.Hash, _ error) {

@@ -301,7 +301,8 @@ func (s *Server) AuthorizeMetrics(ctx context.Context, from *mux.Remote, header 
 		s.local(func(st *fsm.State) { rights, refusal = st.RightsOf(caller) })
 	}
 	if refusal == nil && !rights.SeesAll() {
-		refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_NOT_ALLOWED, Message: "cannot read metrics: they are for readers without a team"}
+		refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_NOT_ALLOWED, Message: "cannot read metrics: " +
+			"only readers without a team may read them"}
 	}
 	s.refused(cmp.Or(caller, &musterv1.Caller{Address: from.Host()}), rights, refusal)
 	return refusal

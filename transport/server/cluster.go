@@ -180,7 +180,8 @@ func (v *clusterService) RegisterNode(ctx context.Context, q *musterv1.RegisterN
 		ServerId: actual.GetServerId(), Name: actual.GetName(), Address: actual.GetAddress(), Version: actual.GetVersion(), MachineVersion: actual.GetMachineVersion(),
 	}
 	if !proto.Equal(n, confirmed) {
-		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s reports other values: only the node itself can register", n.GetName())
+		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s reports different values: "+
+			"only the node itself can register", n.GetName())
 	}
 	command := &musterv1.Command{Body: &musterv1.Command_NodeStart{NodeStart: &musterv1.NodeStart{Node: confirmed}}}
 	out, err := v.s.cfg.System.Propose(ctx, command)

@@ -247,7 +247,7 @@ func (s *Server) recordExec(ctx context.Context, record *musterv1.ExecRecord) er
 // notStarted lets the caller retry if only the fate of the event is unknown.
 func notStarted(err error) error {
 	if rpcstatus.Refusal(err).GetReason() == musterv1.Reason_REASON_OUTCOME_UNKNOWN {
-		return rpcstatus.New(musterv1.Reason_REASON_DROPPED, "the leader could not record the exec, so it has not started it: retry")
+		return rpcstatus.New(musterv1.Reason_REASON_DROPPED, "the leader could not record the exec, so the command was not started: try again")
 	}
 	return err
 }
@@ -280,9 +280,9 @@ func (s *Server) followExec(
 		case q := <-messages:
 			switch {
 			case q.GetStart() != nil:
-				return form.Invalid("start", "must be the first message, and no other one")
+				return form.Invalid("start", "must be sent only once, as the first message")
 			case q.GetInput() != nil && first.GetStart().GetAll():
-				return form.Invalid("input", "commands beside all ranks get none")
+				return form.Invalid("input", "a command that runs on all ranks does not accept input")
 			}
 			receive(q)
 		case <-check.C:

@@ -175,7 +175,7 @@ func (v *memberService) ServeExec(stream grpc.BidiStreamingServer[musterv1.Serve
 		select {
 		case <-time.After(execCheckInterval):
 		case <-messages:
-			return form.Invalid("claim", "must be the first message, and no other one")
+			return form.Invalid("claim", "must be sent only once, as the first message")
 		case <-ctx.Done():
 			return s.execError(context.Cause(ctx))
 		}

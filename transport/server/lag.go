@@ -27,7 +27,7 @@ const (
 
 // lagging is the refusal of a credential that a follower does not know.
 var lagging = &musterv1.Refusal{
-	Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential before it has caught up: try again in a moment",
+	Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential until it has caught up: try again in a moment",
 }
 
 // leaderQueries lets calls share queries for the number of the leader's state.

@@ -83,7 +83,7 @@ func (s *Server) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.S
 	if !ok {
 		s.cfg.Limited(LimitStreams)
 		connOf(o.ctx).slowDown()
-		return rpcstatus.New(musterv1.Reason_REASON_FULL, "you or your team have your share of the streams of this node: close some")
+		return rpcstatus.New(musterv1.Reason_REASON_FULL, "you or your team have too many open streams on this node: close some of them")
 	}
 	defer release()
 	if rights.Single && o.isSession() && s.streams.endSurplus(key) {
@@ -143,7 +143,8 @@ func (all *openStreams) endSurplus(key credential) (ended bool) {
 	sessions := slices.DeleteFunc(slices.Collect(maps.Keys(all.by[key])), func(o *openStream) bool { return !o.isSession() })
 	slices.SortFunc(sessions, func(a, b *openStream) int { return cmp.Compare(b.number, a.number) })
 	for _, o := range sessions[min(len(sessions), maxOwnSessions):] {
-		o.end(rpcstatus.New(musterv1.Reason_REASON_FULL, "this credential has %d newer sessions: give each process its own", maxOwnSessions))
+		o.end(rpcstatus.New(musterv1.Reason_REASON_FULL, "this credential has %d newer sessions: "+
+			"use a separate credential for each process", maxOwnSessions))
 	}
 	return len(sessions) > maxOwnSessions
 }

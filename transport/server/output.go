@@ -119,7 +119,7 @@ func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation ui
 		own()
 	}
 	s.cfg.Limited(LimitPages)
-	return nil, nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "too many calls read output already: try again in a moment")
+	return nil, nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "too many concurrent requests for output: try again in a moment")
 }
 
 func (v *clusterService) Tails(_ context.Context, q *musterv1.TailsRequest) (*musterv1.TailsResponse, error) {

@@ -31,7 +31,7 @@ func (s *Server) readScheduled(ctx context.Context, q proto.Message, f func(*fsm
 func (v *systemService) Queue(ctx context.Context, q *musterv1.QueueRequest) (*musterv1.QueueResponse, error) {
 	from, err := strconv.ParseUint(cmp.Or(q.GetPageToken(), "0"), 10, 31)
 	if err != nil {
-		return nil, form.Invalid("page_token", "%.80q: take it from the next_page_token of the page before", q.GetPageToken())
+		return nil, form.Invalid("page_token", "%.80q: use the next_page_token from the previous page", q.GetPageToken())
 	}
 	var rights fsm.Rights
 	if _, err := v.s.readScheduled(ctx, q, func(_ *fsm.State, r fsm.Rights) { rights = r }); err != nil {

@@ -132,7 +132,8 @@ func (v *systemService) ViewStop(ctx context.Context, q *musterv1.ViewStopReques
 			"check whether the jobs that it stopped run again, and stop them again if so", q.GetOperation())
 	}
 	if page == nil {
-		return nil, notFound("operation", "there is no stop operation %d: it is forgotten with the jobs that it stopped", q.GetOperation())
+		return nil, notFound("operation", "there is no stop operation %d: "+
+			"an operation is deleted together with the jobs that it stopped", q.GetOperation())
 	}
 	page.Staleness = staleness
 	return page, nil
@@ -193,7 +194,7 @@ func standstill(staleness *musterv1.Staleness, sys *system.System) []string {
 		return []string{err.Error()}
 	}
 	if sys.StandsStill() {
-		return []string{"the leader's log does not take entries: until it does, cluster time stands still and no member expires"}
+		return []string{"the leader cannot write to its log: until it can, cluster time stands still and no member expires"}
 	}
 	return nil
 }

@@ -67,7 +67,7 @@ func (s *Server) startTexts(world string, p fsm.Program) (texts []string) {
 func hangTexts(runs *musterv1.HostUsage_World, order uint64) []string {
 	for _, hang := range runs.GetHangs() {
 		if hang.GetOrder() == order {
-			return []string{fmt.Sprintf("cannot start: the file system of %q does not respond; mend that mount, or stop the job", hang.GetPath())}
+			return []string{fmt.Sprintf("cannot start: the file system of %q does not respond; fix that mount, or stop the job", hang.GetPath())}
 		}
 	}
 	return nil

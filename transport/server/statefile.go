@@ -30,7 +30,7 @@ const (
 func (v *clusterService) SaveState(q *musterv1.SaveStateRequest, stream grpc.ServerStreamingServer[musterv1.SaveStateResponse]) error {
 	ctx, release, ok := v.s.saves.take(stream.Context())
 	if !ok {
-		return rpcstatus.New(musterv1.Reason_REASON_FULL, "this node already saves %d states: try again when one is done", maxSaves)
+		return rpcstatus.New(musterv1.Reason_REASON_FULL, "this node is already writing %d backups: try again when one has finished", maxSaves)
 	}
 	defer release()
 	var frozen *fsm.Frozen
@@ -50,8 +50,8 @@ func (v *clusterService) SaveState(q *musterv1.SaveStateRequest, stream grpc.Ser
 		return rpcstatus.New(musterv1.Reason_REASON_RESTORING, "%v", declined)
 	}
 	if number == 0 {
-		return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "node %s has no state yet: it had no contact with a leader since it started; "+
-			"if only its data directory is left, stop it and run `muster server recover`", staleness.GetNode())
+		return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "node %s has no state yet: it has had no contact with a leader since it "+
+			"started; if only its data directory is left, stop it and run `muster server recover`", staleness.GetNode())
 	}
 	if err := stream.Send(&musterv1.SaveStateResponse{Number: number, Staleness: staleness}); err != nil {
 		return err
@@ -116,7 +116,8 @@ func (v *clusterService) RestoreState(stream grpc.ClientStreamingServer[musterv1
 	}
 	receiving, release, ok := v.s.restores.take(stream.Context())
 	if !ok {
-		return rpcstatus.New(musterv1.Reason_REASON_FULL, "this node already receives %d state files: try again when one is restored", maxRestores)
+		return rpcstatus.New(musterv1.Reason_REASON_FULL, "this node is already receiving %d state files: "+
+			"try again when a restore has finished", maxRestores)
 	}
 	defer release()
 	ctx := stream.Context()

@@ -35,7 +35,8 @@ func (v *clusterService) TransferLeader(ctx context.Context, q *musterv1.Transfe
 		return &musterv1.TransferLeaderResponse{From: self, To: self}, nil
 	}
 	if len(node.Peers()) == 1 {
-		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s is the only one: there is no other to lead", self)
+		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s is the only node: "+
+			"there is no other node to transfer leadership to", self)
 	}
 	limited, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
@@ -45,7 +46,7 @@ func (v *clusterService) TransferLeader(ctx context.Context, q *musterv1.Transfe
 	case errors.Is(err, ErrNotLeader):
 		return nil, errNotLeading
 	case err != nil:
-		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s continues to lead: %v", self, err)
+		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s is still the leader: %v", self, err)
 	}
 	return &musterv1.TransferLeaderResponse{From: self, To: v.successor(ctx, self)}, nil
 }

@@ -25,7 +25,7 @@ type turn struct {
 }
 
 // errTurnTaken is the cause of a context that ended for the call of another host.
-var errTurnTaken = errors.New("another host needs the turn of this call: try again later")
+var errTurnTaken = errors.New("too many concurrent backups or restores from this address; try again later")
 
 // take gives a turn to a call until release. The call must return soon after its new context ends.
 // If ok is false, there is no turn.

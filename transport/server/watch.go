@@ -98,7 +98,7 @@ func (v *systemService) History(ctx context.Context, q *musterv1.HistoryRequest)
 		return nil, err
 	}
 	if resp == nil {
-		return nil, notFound("world", "nothing is known of a job %s: it was never created, or is forgotten", q.GetWorld())
+		return nil, notFound("world", "nothing is known of a job %s: it was never created, or has been deleted", q.GetWorld())
 	}
 	resp.Generations = slices.DeleteFunc(resp.Generations, func(g *musterv1.HistoryResponse_Generation) bool {
 		return q.GetGeneration() != 0 && g.World.Generation != q.Generation

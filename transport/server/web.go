@@ -88,7 +88,7 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	}
 	kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
 	if kind = strings.ToLower(strings.TrimSpace(kind)); !slices.Contains(webTypes, kind) {
-		http.Error(w, "give the Content-Type application/json, or application/connect+json for a stream", http.StatusUnsupportedMediaType)
+		http.Error(w, "use the Content-Type application/json, or application/connect+json for a stream", http.StatusUnsupportedMediaType)
 		return
 	}
 	c := newConn(r.Context().Value(webConnKey{}).(net.Conn), s)

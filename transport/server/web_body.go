@@ -26,7 +26,7 @@ func checkBody(method, contentType string, body []byte) (_ []byte, ignored strin
 	case strings.Contains(contentType, "connect+"):
 		// The transcoder would believe the length.
 		if len(body) < envelopeBytes || body[0] != 0 || int(binary.BigEndian.Uint32(body[1:])) != len(body)-envelopeBytes {
-			return nil, "", errors.New("a stream takes one message, after a byte 0 and its length in four bytes")
+			return nil, "", errors.New("a stream takes one message, prefixed with a zero byte and its length in four bytes")
 		}
 		message = body[envelopeBytes:]
 	case contentType == "application/json":
@@ -44,7 +44,7 @@ func checkBody(method, contentType string, body []byte) (_ []byte, ignored strin
 		return body, "", nil
 	}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(message, request); err != nil {
-		return nil, "", fmt.Errorf("the body is no %s in JSON and UTF-8: %s", request.ProtoReflect().Descriptor().Name(), printable(err))
+		return nil, "", fmt.Errorf("the body is not a valid %s in UTF-8 JSON: %s", request.ProtoReflect().Descriptor().Name(), printable(err))
 	}
 	return body, printable(strict), nil
 }

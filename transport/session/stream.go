@@ -106,7 +106,8 @@ func (s *stream) serve(ctx context.Context) error {
 		select {
 		case err = <-written:
 		case <-time.After(lastSendTimeout): // the client does not read
-			return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "the leader is stopping and the client does not read: connect to another node")
+			return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "the leader is stopping and the client is not reading: "+
+				"connect to another node")
 		}
 	}
 	if err == io.EOF {
@@ -153,7 +154,7 @@ func (s *stream) write(ctx context.Context, broken <-chan error) error {
 func (s *stream) flush() error {
 	responses, overflow := s.out.take()
 	if overflow {
-		return rpcstatus.New(musterv1.Reason_REASON_FULL, "more than %d messages wait: read faster, then connect again", maxQueued)
+		return rpcstatus.New(musterv1.Reason_REASON_FULL, "more than %d messages are queued: read faster, then connect again", maxQueued)
 	}
 	if due := s.out.takeFrame(); due && len(responses) == 0 {
 		responses = []*musterv1.SessionResponse{s.frame()}

@@ -16,7 +16,7 @@ import (
 const MaxBytes = 1 << 20
 
 // ErrTooLarge is in the chain of the error of a file that exceeds MaxBytes.
-var ErrTooLarge = fmt.Errorf("the file has more than %d bytes; check that it is the right one", MaxBytes)
+var ErrTooLarge = fmt.Errorf("the file has more than %d bytes; check that it is the right file", MaxBytes)
 
 // Read returns the Text of a file. Errors are of type *fs.PathError.
 func Read(path string) (string, error) {

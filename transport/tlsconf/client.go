@@ -20,7 +20,7 @@ type Rejection struct{ text string }
 func (r *Rejection) Error() string { return r.text }
 
 // ErrNoTLS is the Rejection of a node of an open cluster.
-var ErrNoTLS = &Rejection{"the server speaks no TLS; add --insecure if you accept that"}
+var ErrNoTLS = &Rejection{"the server does not use TLS; add --insecure if you accept that"}
 
 // NoCredential tells a stranger what to do.
 const NoCredential = "no valid credential; ask an operator to run 'muster access add YOU', then run 'muster login'"
@@ -74,7 +74,7 @@ func (c Client) Handshake(ctx context.Context, raw net.Conn, address string) (*C
 		return nil, ErrNoTLS
 	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return nil, &Rejection{err.Error() + "; give the authority of the servers with --ca"}
+		return nil, &Rejection{err.Error() + "; specify the servers' certificate authority with --ca"}
 	}
 	return nil, err
 }
@@ -86,7 +86,7 @@ func (c Client) verify(chain []*x509.Certificate, peer *Peer) error {
 		peer.Name, peer.Fingerprint = nameOf(chain[0], chain[1]), fingerprintOf(chain[1])
 	}
 	if peer.Name.Node() == "" {
-		return &Rejection{"the server has no certificate of a Muster node; check the address"}
+		return &Rejection{"the server's certificate is not that of a Muster node; check the address"}
 	}
 	trusts := func(f Fingerprint) bool { return f == c.Pin || c.Keys.Find(f) != nil }
 	// A node follows no succession: a thief of the old secret could announce one.
@@ -95,7 +95,8 @@ func (c Client) verify(chain []*x509.Certificate, peer *Peer) error {
 	case trusts(peer.Fingerprint) || succeeds:
 		return nil
 	case c.Pin != "":
-		return &Rejection{fmt.Sprintf("the server has fingerprint %s, your token is for %s; check the address, an interceptor may answer there",
+		return &Rejection{fmt.Sprintf("the server has fingerprint %s, but your token is for %s; "+
+			"check the address, since the connection may have been intercepted",
 			Short(peer.Fingerprint), Short(c.Pin))}
 	case own != nil && c.Name.Node() != "":
 		return &Rejection{fmt.Sprintf("it has the secret %s, this node has %v; copy one secret to all nodes", Short(peer.Fingerprint), own)}

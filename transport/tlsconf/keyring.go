@@ -87,7 +87,7 @@ func (k *Keyring) replace(text string) error {
 	}
 	for _, f := range []Fingerprint{k.current, k.previous} {
 		if indexOf(k.secrets, f) >= 0 && indexOf(secrets, f) < 0 {
-			return fmt.Errorf("cannot use %s: it lacks the secret %s, which is in use; put that back", k.path, Short(f))
+			return fmt.Errorf("cannot use %s: it lacks the secret %s, which is in use; add that secret back to the file", k.path, Short(f))
 		}
 	}
 	k.secrets, k.text, k.issued = secrets, text, nil

@@ -106,13 +106,13 @@ func loadAuthorities(path string) (pool *x509.CertPool, first *x509.Certificate,
 			return nil, nil, fmt.Errorf("cannot use %s: %w", path, err)
 		}
 		if !c.IsCA {
-			return nil, nil, fmt.Errorf("cannot use %s: %q is no certificate authority; give the certificate that has signed it", path, c.Subject)
+			return nil, nil, fmt.Errorf("cannot use %s: %q is not a certificate authority; use the certificate that signed it", path, c.Subject)
 		}
 		pool.AddCert(c)
 		first = cmp.Or(first, c)
 	}
 	if first == nil {
-		return nil, nil, fmt.Errorf("cannot use %s: it has no certificate in PEM", path)
+		return nil, nil, fmt.Errorf("cannot use %s: it contains no PEM certificate", path)
 	}
 	return pool, first, nil
 }

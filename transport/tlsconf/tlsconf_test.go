@@ -113,7 +113,7 @@ func TestReload_KeepsTheOldPairIfTheNewDoesNotFit(t *testing.T) {
 	ca := tlsconftest.NewAuthority(t)
 	old, next := ca.Issue(t, time.Hour, "n1"), ca.Issue(t, 48*time.Hour, "n1")
 	_, err := LoadOwn("", "", old.CertFile)
-	require.ErrorContains(t, err, "no certificate authority")
+	require.ErrorContains(t, err, "not a certificate authority")
 	own, err := LoadOwn(old.CertFile, old.KeyFile, ca.CertFile)
 	require.NoError(t, err)
 	before, _ := own.Status()

@@ -43,7 +43,7 @@ func NewToken(kind Kind, f Fingerprint) Token {
 }
 
 // ErrToken is the error of a text that is no token.
-var ErrToken = errors.New("this is no token or invitation of Muster; copy all of it")
+var ErrToken = errors.New("this is not a Muster token or invitation; make sure that you copied all of it")
 
 // ParseToken parses a result of Text.
 func ParseToken(text string) (Token, error) {

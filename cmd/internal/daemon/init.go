@@ -31,7 +31,7 @@ func AsFirstProcess() (code int, first bool) {
 	}
 	child, err := os.StartProcess("/proc/self/exe", os.Args, attributes)
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "muster: start as the child of process 1: %v\n", err)
+		fmt.Fprintf(os.Stderr, "muster: cannot start as a child of process 1: %v\n", err)
 		return 1, true
 	}
 	go forwardSignals(signals, child)

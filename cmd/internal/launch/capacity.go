@@ -17,11 +17,11 @@ const withdrawPatience = 10 * time.Second
 // need. No other node can run those ranks, so the job would wait for ever.
 func checkCapacity(spec *musterv1.WorldSpec, offer *musterv1.HostSpec, inSlurm bool) error {
 	count := func(n uint64) string { return fmt.Sprint(n) }
-	gpuRemedy, cpuRemedy, memoryRemedy := ", or name the GPUs in CUDA_VISIBLE_DEVICES", "", ""
+	gpuRemedy, cpuRemedy, memoryRemedy := ", or list the GPUs in CUDA_VISIBLE_DEVICES", "", ""
 	if inSlurm {
-		gpuRemedy = ", or ask Slurm with --gpus-per-node"
-		cpuRemedy = ", or ask Slurm with --cpus-per-task"
-		memoryRemedy = ", or ask Slurm with --mem"
+		gpuRemedy = ", or request more from Slurm with --gpus-per-node"
+		cpuRemedy = ", or request more from Slurm with --cpus-per-task"
+		memoryRemedy = ", or request more from Slurm with --mem"
 	}
 	resources := spec.GetResources()
 	ranks := uint64(spec.GetProcsPerHost())

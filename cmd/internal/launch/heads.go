@@ -129,7 +129,7 @@ func (c *jobCluster) serve(cfg Config) error {
 			continue // await checks whether a head of this job has the port.
 		}
 		if err != nil {
-			return fmt.Errorf("serve the job's cluster as head %s: %w", c.hosts[i], err)
+			return fmt.Errorf("cannot serve the job's cluster as head %s: %w", c.hosts[i], err)
 		}
 		server := node.Config{Keys: c.access.Keys, Dial: c.access.Dial, Version: cfg.Version, Logger: cfg.Logger}
 		c.own, err = node.StartPeer(head, c.heads, listener, "", server)
@@ -217,17 +217,17 @@ func (c *jobCluster) pollHeads(
 		switch {
 		case client.Unrecognized(err):
 			return nil, "", fmt.Errorf(
-				"%s has another secret than this node: share your home directory, or set MUSTER_SECRET on all nodes to one output of "+
-					"'muster secret new'; if that port belongs to another user's job, give --head %s:PORT,…",
+				"%s uses a different secret from this node: share your home directory, or set MUSTER_SECRET on all nodes to the same "+
+					"output of 'muster secret new'; if that port belongs to another user's job, pass --head %s:PORT,…",
 				head.Address, c.hosts[i])
 		case isOfOtherJob || time.Since(silentSince[i]) > foreignAfter:
 			return nil, "", fmt.Errorf(
-				"%s does not belong to this job, but to another job or program: give each head a free port with "+
-					"--head %s:PORT,…, and the same --head and --world on all nodes", head.Address, c.hosts[i])
+				"%s does not belong to this job, but to another job or program: choose a free port for each head with --head %s:PORT,…, "+
+					"and use the same --head and --world on all nodes", head.Address, c.hosts[i])
 		case c.portInUse[i] && errors.Is(err, syscall.ECONNREFUSED):
 			blocked = fmt.Sprintf(
-				"the port of head %s is in use on this node, probably by an outgoing connection: give a port outside "+
-					"of net.ipv4.ip_local_port_range with --head %s:PORT,… on all nodes", head.Address, c.hosts[i])
+				"the port of head %s is in use on this node, probably by an outgoing connection: "+
+					"specify a port outside net.ipv4.ip_local_port_range with --head %s:PORT,… on all nodes", head.Address, c.hosts[i])
 		case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoServer):
 			missing = append(missing, c.hosts[i])
 		case err != nil:

@@ -38,9 +38,9 @@ func (j *job) checkDigest(ctx context.Context) error {
 	if stored.GetName() != own.Name || stored.GetDigest() == own.Digest {
 		return nil
 	}
-	remedy := fmt.Sprintf("its tag has moved; give --image %s@%s on all nodes", own.Name, stored.Digest)
+	remedy := fmt.Sprintf("its tag now points to a different image; pass --image %s@%s on all nodes", own.Name, stored.Digest)
 	if own.Name[0] == '/' { // The image is a local file.
-		remedy = "give all nodes the same file, on a shared file system or copied with 'cp -a'"
+		remedy = "use the same file on all nodes, either on a shared file system or copied with 'cp -a'"
 	}
-	return fmt.Errorf("image %s differs from the one with which the job began: %s", own.Name, remedy)
+	return fmt.Errorf("image %s differs from the image that the job started with: %s", own.Name, remedy)
 }

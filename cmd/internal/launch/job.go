@@ -84,7 +84,7 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 			localStop := time.AfterFunc(stopPatience, localAgent.Stop)
 			stopErr = j.stop(reason.Error())
 			if stopErr != nil {
-				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", stopErr)
+				fmt.Fprintf(j.log, "muster: cannot stop the ranks on other machines: %v\n", stopErr)
 				cancelAgent()
 			}
 			localStop.Stop()
@@ -94,8 +94,8 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	wait.Wait()
 	if errors.Is(err, agent.ErrSurplus) {
 		finishEvents()
-		return fmt.Errorf("this node is surplus: world %s has its %d nodes already (--nnodes); run this command once on each node, "+
-			"and give another job another --world", j.spec.GetWorld(), j.hosts())
+		return fmt.Errorf("this node is surplus: world %s already has its %d nodes (--nnodes); "+
+			"run this command once on each node, and use a different --world for each job", j.spec.GetWorld(), j.hosts())
 	}
 	if stopErr != nil { // no server would report the outcome
 		err = reason
@@ -132,7 +132,7 @@ func (j *job) create(ctx context.Context) error {
 		mustAwaitOld := j.replace && reason == musterv1.Reason_REASON_WORLD_STOPPING
 		switch {
 		case err == nil && j.single && !created.GetChanged():
-			return fmt.Errorf("another run is using world %s (generation %d); 'muster world stop %s' ends it",
+			return fmt.Errorf("another run is using world %s (generation %d); stop it with 'muster world stop %s'",
 				name, created.GetGeneration(), name)
 		case reason == musterv1.Reason_REASON_WORLD_ENDED:
 			return fmt.Errorf("%w (--replace)%s", err, j.stoppedEarly(ctx))

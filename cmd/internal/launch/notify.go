@@ -52,7 +52,7 @@ func awaitPosted(n *node.Node, log io.Writer) {
 		if failures := n.System().Failures(); len(failures) > 0 {
 			cause = failures[0].Err.Error()
 		}
-		fmt.Fprintf(log, "muster: the job's last events (%d) were not delivered to --notify, and are lost: %s\n", count, cause)
+		fmt.Fprintf(log, "muster: the job's last events (%d) could not be delivered to --notify and are lost: %s\n", count, cause)
 	}
 }
 

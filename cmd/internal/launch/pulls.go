@@ -31,7 +31,7 @@ func (j *job) reportPull(ctx context.Context, local *agent.Agent) {
 			} else if pull.TotalBytes == 0 {
 				state = "no data yet"
 			}
-			fmt.Fprintf(j.log, "muster: %s pulls image %s: %s\n", j.machine, image.Name, state)
+			fmt.Fprintf(j.log, "muster: %s is pulling image %s: %s\n", j.machine, image.Name, state)
 		}
 	}
 }

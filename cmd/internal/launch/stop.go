@@ -106,7 +106,7 @@ func (j *job) stopWhenAllEnded(ctx context.Context) {
 			continue
 		}
 		if err := j.stop("every rank has ended"); err != nil {
-			fmt.Fprintf(j.log, "muster: stopping the world after its last rank ended failed: %v\n", err)
+			fmt.Fprintf(j.log, "muster: cannot stop the world after its last rank exited: %v\n", err)
 			continue
 		}
 		return

@@ -86,7 +86,7 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 	j.absent = max(j.hosts()-len(present), 0)
 	switch {
 	case why.GetWorld().GetFirstCause() != nil && condition.GetStatus() == musterv1.Status_STATUS_UNHEALTHY:
-		return fmt.Sprintf("%s; if that lasts, all ranks are stopped (--eviction)", condition.GetReason()), nil
+		return fmt.Sprintf("%s; if this continues, all ranks will be stopped (--eviction)", condition.GetReason()), nil
 	case len(present) < j.leastHosts():
 		return fmt.Sprintf("waiting for %d of %d nodes: %seach must run this command with --world %s%s%s",
 			j.leastHosts()-len(present), j.leastHosts(), j.missingNodes(present), j.spec.GetWorld(),

@@ -24,7 +24,7 @@ func Recover(dir string, uncommitted bool) (*fsm.State, storage.Recovery, error)
 		return nil, r, err
 	}
 	if err := endRestore(m.state, r.Applied+1); err != nil {
-		return nil, r, fmt.Errorf("end the restore that was in progress: %w", err)
+		return nil, r, fmt.Errorf("cannot end the restore that was in progress: %w", err)
 	}
 	return m.state, r, nil
 }

@@ -51,7 +51,7 @@ func initialSecurity(cfg Config, id storage.Identity) (storage.Security, error) 
 	own := cfg.Keys.Current()
 	switch {
 	case own == nil && id.IsSecured():
-		return stored, fmt.Errorf("the cluster is secured: give this node the secret %s", tlsconf.Short(stored.Fingerprint))
+		return stored, fmt.Errorf("the cluster is secured: start this node with the secret %s", tlsconf.Short(stored.Fingerprint))
 	case own == nil && id.ClusterID == "":
 		return storage.Security{}, nil
 	case own == nil:
@@ -66,8 +66,8 @@ func initialSecurity(cfg Config, id storage.Identity) (storage.Security, error) 
 		stored.Fingerprint, stored.Previous = own.Fingerprint(), ""
 		return stored, nil
 	}
-	return stored, fmt.Errorf("this node belongs to a cluster with the secret %s, but has %v; copy the secret from another node, "+
-		"or give --new-secret if all nodes have lost it", tlsconf.Short(stored.Fingerprint), own)
+	return stored, fmt.Errorf("this node belongs to a cluster with the secret %s, but has %v; "+
+		"copy the secret from another node, or pass --new-secret if all nodes have lost it", tlsconf.Short(stored.Fingerprint), own)
 }
 
 // Accepts reports whether the rules allow a connection with p.

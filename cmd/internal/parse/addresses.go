@@ -105,7 +105,8 @@ func expandPeers(entry string) (names, addresses []string, _ error) {
 	}
 	arePaired := len(names) > 0 && len(names) == len(addresses)
 	if named && !arePaired {
-		return nil, nil, Usagef("--peers: %.80q: each peer is name=host:port, and a range needs one on both sides", entry)
+		return nil, nil, Usagef("--peers: %.80q: "+
+			"each peer is name=host:port, and a range of names requires an equally long range of addresses", entry)
 	}
 	return names, addresses, nil
 }

@@ -19,9 +19,9 @@ func Array(text string) (*musterv1.Array, error) {
 	atOnce, err := Count(limit, fsm.MaxTasks)
 	switch {
 	case hasLimit && err != nil:
-		return nil, Usagef("--array %.80q: after the %%, give the number of tasks that may run at once, up to %d", text, fsm.MaxTasks)
+		return nil, Usagef("--array %.80q: after the %%, specify how many tasks may run concurrently, up to %d", text, fsm.MaxTasks)
 	case thousands().MatchString(list):
-		return nil, Usagef("--array %.80q: a comma separates indexes; write thousands without it", text)
+		return nil, Usagef("--array %.80q: a comma separates indexes; write numbers without a thousands separator", text)
 	}
 	items := rangeItems(strings.TrimRight(list, "] "))
 	if len(items) == 0 {
@@ -41,7 +41,7 @@ func Array(text string) (*musterv1.Array, error) {
 			return nil, Usagef("--array %.80q: give indexes up to %d and ascending ranges, such as 0-99 or 1,3,5-9:2",
 				text, uint32(math.MaxUint32))
 		case uint64(len(indexes))+(last-first)/step >= fsm.MaxTasks:
-			return nil, Usagef("--array %.80q: more than %d tasks; let each task do more, or submit several arrays", text, fsm.MaxTasks)
+			return nil, Usagef("--array %.80q: more than %d tasks; do more work in each task, or submit several arrays", text, fsm.MaxTasks)
 		}
 		for index := first; index <= last; index += step {
 			indexes = append(indexes, uint32(index))

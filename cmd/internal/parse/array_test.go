@@ -27,7 +27,7 @@ func TestArray(t *testing.T) {
 		"give indexes":            {"", "%4", "9-1", "-1", "1-", "a", "1-9:0", "1-9:", "1:9", "1-9:2:3", "4294967296", "1.5"},
 		"after the %":             {"0-9%", "0-9%x", "0-9%-1", "0-9%2%3", "0-9%1000001"},
 		"more than 1000000 tasks": {"0-1000000", "0-4294967295", "0-599999,600000-1199999"},
-		"write thousands":         {"1-10,000"},
+		"thousands separator":     {"1-10,000"},
 	} {
 		for _, text := range texts {
 			_, err := Array(text)

@@ -37,7 +37,7 @@ func (r *CountRange) Set(text string) error {
 	least, _ := strconv.ParseUint(from, 10, 32) // ReadCountRange has validated both numbers
 	most, _ := strconv.ParseUint(cmp.Or(to, from), 10, 32)
 	if least > most {
-		return fmt.Errorf("the minimum is above the maximum: give %d:%d", most, least)
+		return fmt.Errorf("the minimum is above the maximum: use %d:%d", most, least)
 	}
 	*r = CountRange{uint32(least), uint32(most)}
 	return nil

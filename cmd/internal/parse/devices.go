@@ -30,7 +30,7 @@ func ReadDevices(text string) (clean, warning string, err error) {
 	default:
 		devices, err = expandDevices(text)
 		if err != nil {
-			return text, fmt.Sprintf("is read as it is written, without ranges: %v", err), nil // as earlier releases did
+			return text, fmt.Sprintf("is read literally, without expanding ranges: %v", err), nil // as earlier releases did
 		}
 	}
 	clean = strings.Join(devices, ",")

@@ -85,10 +85,10 @@ func (e *expansion) value(node *yaml.Node, depth int) (Value, error) {
 	isTooLarge := e.values > maxValues || e.bytes > maxExpandedBytes || depth > maxDepth
 	switch {
 	case isTooLarge && e.alias != nil:
-		return v, Place{e.file, e.alias.Line}.Errorf("the alias *%.40s expands too far: the file may have %d values, %d MiB and %d levels; "+
-			"use fewer aliases, and none within its own anchor", e.alias.Value, maxValues, maxExpandedBytes>>20, maxDepth)
+		return v, Place{e.file, e.alias.Line}.Errorf("the alias *%.40s expands too far: the file is limited to %d values, %d MiB and %d levels of "+
+			"nesting; use fewer aliases, and do not use an alias inside its own anchor", e.alias.Value, maxValues, maxExpandedBytes>>20, maxDepth)
 	case isTooLarge:
-		return v, v.Errorf("the file has more than %d values or %d levels; check that it is the right one", maxValues, maxDepth)
+		return v, v.Errorf("the file has more than %d values or %d levels of nesting; check that it is the right file", maxValues, maxDepth)
 	case node.Kind == yaml.AliasNode:
 		if e.alias == nil {
 			e.alias = node
@@ -141,7 +141,7 @@ func (e *expansion) mapping(node *yaml.Node, depth int) (Value, error) {
 	}
 	for _, source := range merged {
 		if source.Kind != Mapping {
-			return v, source.Errorf("<< merges mappings: give the alias of one, such as *defaults")
+			return v, source.Errorf("<< merges mappings: specify the alias of a mapping, such as *defaults")
 		}
 		for _, item := range source.Items {
 			if lines[item.Key] == 0 {

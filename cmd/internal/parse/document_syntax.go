@@ -42,7 +42,7 @@ func decodeDocument(file, text string) (*yaml.Node, error) {
 	case !single:
 		rootLine := min(root.Line, len(lines))
 		linesToSeparator := slices.IndexFunc(lines[rootLine:], func(line string) bool { return strings.HasPrefix(line, "---") })
-		return nil, Place{file, rootLine + linesToSeparator + 1}.Errorf("more text follows the first document; give each document a file of its own")
+		return nil, Place{file, rootLine + linesToSeparator + 1}.Errorf("more text follows the first document; put each document in a separate file")
 	}
 	return root, nil
 }
@@ -77,9 +77,9 @@ func syntaxError(file string, lines []string, err error) error {
 	case strings.HasPrefix(strings.TrimSpace(lines[max(i-1, 0)]), "//") || strings.HasPrefix(line, "//"):
 		return at.Errorf("%.200s; begin a comment with #, not with //", problem)
 	case strings.HasPrefix(line, "```"):
-		return at.Errorf("this is a fence of Markdown; remove the lines with ```")
+		return at.Errorf("this is a Markdown code fence; remove the lines with ```")
 	case tabIndent().MatchString(lines[i]) && !strings.Contains(problem, "expected ','"):
-		return at.Errorf("a tab indents this line; YAML needs spaces")
+		return at.Errorf("this line is indented with a tab; YAML requires spaces")
 	case strings.Contains(problem, "expected ',' or") && strings.Contains(line, "${"):
 		return at.Errorf("%s; within [ ] and { }, put a value with ${…} in quotation marks", problem)
 	case strings.Contains(problem, "mapping values are not allowed"):
@@ -87,5 +87,5 @@ func syntaxError(file string, lines []string, err error) error {
 	case strings.Contains(problem, "expected key"):
 		return at.Errorf("%s; check the indentation, and that quotation marks enclose a whole value", problem)
 	}
-	return at.Errorf("%.200s; check the syntax of YAML or JSON here", problem)
+	return at.Errorf("%.200s; check the YAML or JSON syntax here", problem)
 }

@@ -51,7 +51,7 @@ func Duration(text string) (time.Duration, error) {
 		return 0, errNoDuration
 	}
 	if m := capitalM().FindStringSubmatch(text); m != nil {
-		return 0, fmt.Errorf("the unit M can mean minutes or months; write %smin, or give days", m[1])
+		return 0, fmt.Errorf("the unit M can mean minutes or months; write %smin, or specify the duration in days", m[1])
 	}
 	if m := twoFields().FindStringSubmatch(text); m != nil {
 		return 0, fmt.Errorf("this can mean minutes and seconds, or hours and minutes; write %sm%ss or %[1]sh%[2]sm", m[1], m[2])
@@ -87,7 +87,7 @@ func sumTerms(text string) (time.Duration, error) {
 		case unitName == "" && text == "":
 			return 0, fmt.Errorf("%s has no unit; write %[1]ss for seconds, or %[1]sm for minutes", number)
 		case unitName == "mo" || strings.HasPrefix(unitName, "mon"):
-			return 0, errors.New("months differ in length; give days, such as 30d")
+			return 0, errors.New("months differ in length; specify the duration in days, such as 30d")
 		case !ok || unit == 0:
 			return 0, errNoDuration
 		default:

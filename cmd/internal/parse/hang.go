@@ -45,9 +45,9 @@ func ReadHangAfter(text string) (clean, warning string, err error) {
 	switch _, err := HangAfter(text); {
 	case err != nil: // The command reports the error when it calls HangAfter itself.
 	case len(unnamed) > 1:
-		warning = "has several times without a phase, and only the last one counts"
+		warning = "has several durations without a phase name; only the last one is used"
 	case spacedPhase().MatchString(text):
-		warning = "is read without the spaces around the names of phases"
+		warning = "is read without the spaces around the phase names"
 	}
 	return text, warning, nil
 }

@@ -44,7 +44,7 @@ func readLabels(flag string, texts []string) (labels []*musterv1.Label, warnings
 	}
 	// Earlier releases took each text as one label, and such a command line must still succeed.
 	if labels, literalErr := literalLabels(flag, texts); literalErr == nil {
-		return labels, []string{fmt.Sprintf("%v, so each argument is read as one label, as it is written", err)}, nil
+		return labels, []string{fmt.Sprintf("%v, so each argument is read literally as one label", err)}, nil
 	}
 	return nil, nil, err
 }

@@ -21,7 +21,7 @@ var (
 	commaForm    = lazily(`\d,\d`)
 
 	errNoNumber     = errors.New("give a whole number")
-	errDecimalComma = errors.New("write a fraction with a point, such as 1.5")
+	errDecimalComma = errors.New("write a fraction with a decimal point, such as 1.5")
 )
 
 // decimal parses a number in lower case, which may have a fraction, an exponent or groups of
@@ -42,11 +42,11 @@ func whole(text string) (*big.Int, error) {
 	switch n, ok := decimal(text); {
 	case len(text) > maxNumber: // It is refused below.
 	case pointedForm().MatchString(text):
-		return nil, errors.New("the point can mark a fraction or thousands; give a whole number without it")
+		return nil, errors.New("the point can be a decimal point or a thousands separator; specify a whole number without it")
 	case ok && n.IsInt():
 		return n.Num(), nil
 	case suffixedForm().MatchString(text):
-		return nil, errors.New("the suffix can mean a power of 1000 or of 1024; give a whole number with all its digits")
+		return nil, errors.New("the suffix can mean a power of 1000 or of 1024; write the number out in full")
 	case commaForm().MatchString(text):
 		return nil, errors.New("give a whole number, not a list or a fraction")
 	case prefixedForm().MatchString(text):

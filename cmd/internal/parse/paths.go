@@ -15,7 +15,7 @@ func ReadPath(text string) (clean, warning string, err error) {
 	clean = input.Path(text)
 	switch expanded := input.ExpandHome(text); {
 	case clean != expanded:
-		warning = fmt.Sprintf("stays ./%s, since that exists and is not empty; move it to %s, or write ./%[1]s", text, expanded)
+		warning = fmt.Sprintf("stays ./%s, since that path exists and is not empty; move it to %s, or write ./%[1]s", text, expanded)
 	case clean == "~" || strings.HasPrefix(clean, "~/"):
 		warning = "stays ./" + text + ", since you have no home directory; set HOME, or give the full path"
 	case clean != text && exists(filepath.Dir(text)): // earlier releases would have used the literal path

@@ -55,7 +55,7 @@ func ReadList(text string) (clean, warning string, err error) {
 	for i, item := range items {
 		items[i] = strings.Trim(item, `"`)
 		if strings.Contains(items[i], `"`) {
-			return "", "", errors.New("give words with commas between them, without quotation marks")
+			return "", "", errors.New("specify a comma-separated list, without quotation marks")
 		}
 	}
 	return strings.Join(items, ","), "", nil

@@ -49,7 +49,7 @@ func TestIntegers(t *testing.T) {
 		"010": "10 ! octal form of 8", "-010": "-10 ! of -8",
 		"0x10": "16", "0o10": "8", "0b10": "2", "1_000": "1000", "1,000": "1000", "10\u00a0000": "10000", "1E3": "1000", "1.5e3": "1500",
 		"65535": "65535", "65536": "? from -10 to 65535", "-11": "? from -10 to 65535", "1e99": "? from -10 to 65535",
-		"1.000": "? a fraction or thousands", "10k": "? 1000 or of 1024", "0,1": "? not a list", "8,5": "? not a list or a fraction",
+		"1.000": "? a thousands separator", "10k": "? 1000 or of 1024", "0,1": "? not a list", "8,5": "? not a list or a fraction",
 		"8.5": "? give a whole number", "": "? give a whole number", "0x": "? give a whole number", "1e999": "? give a whole number",
 		"1/1": "? give a whole number", strings.Repeat("0", 101): "? give a whole number",
 	}.check(t, IntegerReader(-10, math.MaxUint16))
@@ -63,7 +63,7 @@ func TestSizes(t *testing.T) {
 		"1e6": "1000000", "100B": "100", "0b": "0", "2 bytes": "2",
 		"64MiB": "67108864", "64 mib": "67108864", "64Mi": "67108864", "512m": "536870912", "1G": "1073741824", "1.5G": "1610612736",
 		"1GB": "1000000000", "1kB": "1000", "1,024K": "1048576", "1T": "1099511627776", "0.0001K": "1",
-		"1,5G": "? with a point", "10%": "? give a size", "G": "? give a size", "1X": "? give a size", "9000P": "? at most",
+		"1,5G": "? decimal point", "10%": "? give a size", "G": "? give a size", "1X": "? give a size", "9000P": "? at most",
 	}.check(t, ReadSize)
 }
 
@@ -75,7 +75,7 @@ func TestDurations(t *testing.T) {
 		"5S": "5s", "1H30M": "1h30m0s", "5MIN": "5m0s", "7D": "168h0m0s", "500MS": "500ms",
 		"01:30:00": "1h30m0s", "100:00:05": "100h0m5s", "2-00:00:00": "48h0m0s", "2-12": "60h0m0s", "1-01:30": "25h30m0s",
 		"30": "? write 30s for seconds, or 30m for minutes", "1h30": "? 30 has no unit", "10:00": "? write 10m00s or 10h00m",
-		"5M": "? minutes or months", "1month": "? give days", "1,5h": "? with a point", "300y": "? at most 292 years",
+		"5M": "? minutes or months", "1month": "? in days", "1,5h": "? decimal point", "300y": "? at most 292 years",
 		"": "? give a duration", "soon": "? give a duration", "5 parsecs": "? give a duration", "never": "? give a duration",
 	}.check(t, ReadDuration)
 	forms{"Never": "0s", "1d": "24h0m0s"}.check(t, ReadDurationOrNever)
@@ -125,7 +125,7 @@ func TestTimes(t *testing.T) {
 		"Sun 2026-03-01 04:12:30 UTC": want, "1772338350": want, "@1772338350": want, "1772338350000": want,
 		"2026-03-01 04:12 UTC": "2026-03-01T04:12:00Z", "2026-03-01": "2026-03-01T00:00:00Z" + unzoned,
 		"04:12:30": want + unzoned, "23:00Z": "2026-02-28T23:00:00Z", "10 min ago": "2026-03-01T11:50:00Z", "now": "2026-03-01T12:00:00Z",
-		"01/03/2026 04:12": "? the day or with the month", "2026-03-01 04:12:30 IST": "? zone IST", "4:12 pm": "? 24 hours",
+		"01/03/2026 04:12": "? the day or the month", "2026-03-01 04:12:30 IST": "? zone IST", "4:12 pm": "? 24-hour clock",
 		"2026-02-30 04:12:30": "? give a time", "10 ago": "? no unit", "soon": "? give a time",
 		"2026-03-01T05:12:30+01:60": "? give a time", "2026-03-01T05:11:30+00:59": want,
 	}.check(t, func(text string) (clean, warning string, err error) {
@@ -191,7 +191,7 @@ func TestLabels(t *testing.T) {
 		"a=,b=": "a=|b= ! as 2 labels", "a=1,b=2|b=2": "a=1|b=2 ! as 2 labels",
 		"gpu = h100": `gpu=h100 ! is read as "gpu=h100"`, "a=b,": `a=b ! is read as "a=b"`,
 		// Earlier releases accepted these.
-		"dn=cn=a,ou=b,ou=c": "dn=cn=a,ou=b,ou=c ! given twice", "a=1,b=2|b=3": "a=1,b=2|b=3 ! as it is written", " =v": " =v ! empty key",
+		"dn=cn=a,ou=b,ou=c": "dn=cn=a,ou=b,ou=c ! given twice", "a=1,b=2|b=3": "a=1,b=2|b=3 ! read literally", " =v": " =v ! empty key",
 		"x": "? give key=value", "": "? give key=value", "a=1|a=2": "? given twice",
 	}.check(t, labels)
 	variables, err := Variables([]string{"A= x,B=y"})
@@ -215,7 +215,7 @@ func TestAddresses(t *testing.T) {
 		"n[1,3]=gpu[08-09]:1": "n1=gpu08:1,n3=gpu09:1", "gpu[1-2]": "gpu1=gpu1:7380,gpu2=gpu2:7380",
 		"10.0.0.[7-8]:1":    "n1=10.0.0.7:1,n2=10.0.0.8:1",
 		"n1=a:1,n2=b:99999": "n1=a:1,n2=b:99999 ! the port", "n1=b:99999": "? the port", "n1=a,n2=b/c": "? give host:port",
-		"n1=": "? name=host:port", "=a": "? name=host:port", "n1=gpu[1-2]": "? on both sides", "n[1-2000]": "? at most 1024",
+		"n1=": "? name=host:port", "=a": "? name=host:port", "n1=gpu[1-2]": "? equally long range", "n[1-2000]": "? at most 1024",
 	}.check(t, peerList)
 	forms{
 		"a,b:1,[::1],::2": "a,b:1,[::1],::2", "a, b c,": "a,b,c", "127.0.0.[1-3]:5": "127.0.0.1:5,127.0.0.2:5,127.0.0.3:5",
@@ -233,7 +233,7 @@ func TestPaths(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("HOME", "/home/ann")
 	require.NoError(t, os.MkdirAll("~/used/ranks", 0o700))
-	const kept = "~/used ! stays ./~/used, since that exists and is not empty; move it to /home/ann/used"
+	const kept = "~/used ! stays ./~/used, since that path exists and is not empty; move it to /home/ann/used"
 	forms{"~/data": "/home/ann/data ! is read as /home/ann/data", "~/used": kept, "./~/used": "./~/used", "": ""}.check(t, ReadDirectory)
 	forms{
 		"~/new/file": "/home/ann/new/file", "~/file": "/home/ann/file ! not as ./~/file", "~/used": kept, "-": "-",

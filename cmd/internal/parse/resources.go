@@ -29,11 +29,11 @@ func (c *CPUs) Set(text string) error {
 	case !ok && commaForm().MatchString(number):
 		return errDecimalComma
 	case !ok:
-		return errors.New("give a number of processors, such as 4, 0.5 or 500m")
+		return errors.New("specify a number of CPUs, such as 4, 0.5 or 500m")
 	case n.Sign() < 0 || n.Cmp(big.NewRat(fsm.MaxMilliCPUs, 1)) > 0:
-		return fmt.Errorf("give 0 to %d processors", fsm.MaxMilliCPUs/1000)
+		return fmt.Errorf("specify 0 to %d CPUs", fsm.MaxMilliCPUs/1000)
 	case !n.IsInt():
-		return errors.New("give processors in steps of 0.001, which is 1m")
+		return errors.New("specify CPUs in steps of 0.001 (1m)")
 	}
 	*c = CPUs(n.Num().Uint64())
 	return nil

@@ -23,7 +23,7 @@ func TestResources_Forms(t *testing.T) {
 			new(CPUs),
 			map[string]string{"4": "4", " 0.5": "0.5", ".25": "0.25", "500m": "0.5", "1500 m": "1.5", "0": "0", "16384": "16384", "1.001": "1.001"},
 			map[string]string{
-				"": "such as 4", "4G": "such as 4", "500M": "such as 4", "0,5": "with a point", "-1": "0 to 16384", "1e99": "0 to 16384",
+				"": "such as 4", "4G": "such as 4", "500M": "such as 4", "0,5": "decimal point", "-1": "0 to 16384", "1e99": "0 to 16384",
 				"0.0001": "steps of 0.001", "0.5m": "steps of 0.001",
 			},
 		},
@@ -75,7 +75,7 @@ func TestSince(t *testing.T) {
 		assert.Equal(t, want.UnixMilli(), got, text)
 	}
 	for text, want := range map[string]string{
-		"-1d": "future", "2026-04-01": "future", "30": "30d for days", "1month": "give days", "01/03/2026": "2026-03-01", "soon": "such as 30d",
+		"-1d": "future", "2026-04-01": "future", "30": "30d for days", "1month": "in days", "01/03/2026": "2026-03-01", "soon": "such as 30d",
 	} {
 		_, err := Since(text, now)
 		assert.ErrorContains(t, err, want, text)

@@ -30,12 +30,13 @@ func Export(lists, environ []string) (map[string]string, error) {
 		case strings.EqualFold(name, "ALL"):
 			selected = client.Exportable(environ)
 		case strings.EqualFold(name, "NONE") && len(items) > 1:
-			return nil, Usagef("--export NONE excludes other items; a list without ALL exports only what it names")
+			return nil, Usagef("--export NONE cannot be combined with other items; a list without ALL exports only the variables that it names")
 		case strings.EqualFold(name, "NONE"):
 		default:
 			i := slices.IndexFunc(environ, func(v string) bool { return strings.HasPrefix(v, name+"=") })
 			if i < 0 { // The item may be the rest of a value with a comma, so the error shortens it.
-				return nil, Usagef("--export %.24q: your environment has no such variable; export it first, also if its value has a comma", name)
+				return nil, Usagef("--export %.24q: your environment has no such variable; "+
+					"export it first, and do the same for a variable whose value contains a comma", name)
 			}
 			named[name] = environ[i][len(name)+1:]
 		}

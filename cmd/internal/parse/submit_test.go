@@ -25,7 +25,7 @@ func TestExport(t *testing.T) {
 	got, err := Export(nil, environ)
 	require.NoError(t, err)
 	require.Equal(t, all, got)
-	for list, want := range map[string]string{"": "is empty", "=1": "is empty", "NONE,PATH": "excludes", "TYPO": "no such variable"} {
+	for list, want := range map[string]string{"": "is empty", "=1": "is empty", "NONE,PATH": "cannot be combined", "TYPO": "no such variable"} {
 		_, err := Export([]string{list}, environ)
 		require.ErrorContains(t, err, want, list)
 	}

@@ -42,7 +42,7 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 	case text == "now":
 		return now, true, nil
 	case dayOrMonthFirst().MatchString(text):
-		return t, false, errors.New("this date can begin with the day or with the month; write it as 2026-03-01")
+		return t, false, errors.New("this date is ambiguous: either the day or the month could come first; write it as 2026-03-01")
 	}
 	text, zone, err := cutZone(strings.ToUpper(text), now)
 	if err != nil {
@@ -94,7 +94,7 @@ func cutZone(text string, now time.Time) (rest string, zone *time.Location, err 
 	case "Z", "UTC", "GMT":
 		return rest, time.UTC, nil
 	case "AM", "PM":
-		return "", nil, errors.New("give the time with 24 hours, such as 16:12:30")
+		return "", nil, errors.New("use the 24-hour clock, such as 16:12:30")
 	}
 	for months := range 12 { // In winter, a time may be from the summer.
 		local, offset := now.AddDate(0, -months, 0).Zone()

@@ -50,7 +50,7 @@ func decodeYAML(text string) (root *yaml.Node, single bool, err error) {
 func withLine(err error, text string) error {
 	for i, line := range strings.Split(text, "\n") {
 		if strings.HasPrefix(strings.TrimSpace(line), "```") {
-			return fmt.Errorf("line %d is a fence of Markdown; remove the lines with ```", i+1)
+			return fmt.Errorf("line %d is a Markdown code fence; remove the lines with ```", i+1)
 		}
 	}
 	// If the error gains a line number when the text moves down by a line, it is in line 1.

@@ -38,8 +38,8 @@ func TestYAMLMapping_AsEditorsSaveIt(t *testing.T) {
 
 func TestYAMLMapping_ErrorsNameTheLine(t *testing.T) {
 	for text, want := range map[string]string{
-		"```yaml\nnode: n1\n```\n": "line 1 is a fence of Markdown",
-		"node: n1\n\n  ```\nx":     "line 3 is a fence of Markdown",
+		"```yaml\nnode: n1\n```\n": "line 1 is a Markdown code fence",
+		"node: n1\n\n  ```\nx":     "line 3 is a Markdown code fence",
 		"\tnode: n1\n":             "yaml: line 1: found character",
 		"node: a: b\n":             "yaml: line 1: mapping values",
 		"node: n1\nlisten: a: b\n": "yaml: line 2: mapping values",

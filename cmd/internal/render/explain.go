@@ -108,7 +108,7 @@ func reasonOrLimit(c *musterv1.Condition, trouble *musterv1.Trouble, worlds ...*
 func (e explanation) why() {
 	reason, cause := e.reason(), e.r.GetWorld().GetFirstCause()
 	if slow := e.r.GetWorld().GetSlow(); slow != nil && slow.Text == reason {
-		reason = "its ranks wait for a slow one" // the next line has the finding
+		reason = "its ranks are waiting for a slow rank" // the next line has the finding
 	}
 	switch {
 	case cause == nil && reason != "":

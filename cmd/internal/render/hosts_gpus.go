@@ -51,7 +51,7 @@ func gpuTrouble(g *musterv1.GPUState, h *musterv1.HostView, answer *musterv1.Hos
 	isClosed := hasDriverFault || slices.ContainsFunc(h.GetGpus(), (*musterv1.GPUState).GetClosesHost)
 	switch outsider := g.GetGpu().GetOutsider(); {
 	case waitsForJob && isUsed:
-		return "in use until its job ends, and then out: " + g.WhyOut
+		return "in use until its job ends, and then out of service: " + g.WhyOut
 	case g.GetOut() != nil:
 		what, remedy, _ := strings.Cut(g.WhyOut, "; ") // WhyOut has the form "fault; remedy".
 		age := agoText(answer.GetNowUnixMs(), g.Out.AtUnixMs, answer.GetClockNs()-g.Out.AtNs)

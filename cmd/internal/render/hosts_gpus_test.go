@@ -16,6 +16,6 @@ func TestWithGPUs_SaysWhatTheDriverSays(t *testing.T) {
 		{Gpu: &musterv1.GPU{Device: "2"}, WhyOut: "GPU 1"},
 		{Gpu: &musterv1.GPU{Device: "3", Split: true}, WhyOut: "GPU 1"},
 	}}
-	require.Regexp(t, "^GPU 0 is in use until its job ends, and then out: due; reset; GPU 1 is out: Xid 79, .*; reboot; "+
+	require.Regexp(t, "^GPU 0 is in use until its job ends, and then out of service: due; reset; GPU 1 is out: Xid 79, .*; reboot; "+
 		"GPUs 2,3 are closed to new ranks: GPU 1; GPU 3 is split by MIG.*--devices", appendGPUTroubles("", h, nil))
 }

@@ -67,7 +67,7 @@ func absentRows(world *musterv1.WorldView) (rows [][]string) {
 // AbsenceText returns why a rank is not among the procs of a world.
 func AbsenceText(world *musterv1.WorldView) string {
 	if HasEnded(world) {
-		return "did not exist at the end, or its outcome is no longer kept"
+		return "did not exist when the world ended, or its outcome is no longer kept"
 	}
 	return "has not joined"
 }

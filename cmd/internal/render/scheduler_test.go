@@ -78,7 +78,7 @@ func TestWorldDetails_OfALargeWorldThatIsPreempted(t *testing.T) {
 	}
 	text := written(func(t *Buffer) { WorldDetails(t, &musterv1.ViewResponse{ClockNs: int64(time.Minute)}, world) })
 	require.Regexp(t, `(?m)^Places: +ranks 0-1 on a, .*, ranks 14-15 on h and more; 'muster ps w' lists all ranks$`, text)
-	require.Regexp(t, `(?m)^Preemption: +after its next save, or in 4m0s at the latest$`, text)
+	require.Regexp(t, `(?m)^Preemption: +after its next checkpoint, or in 4m0s at the latest$`, text)
 }
 
 func TestStatus_AdvisesToKeepGPUsApart(t *testing.T) {

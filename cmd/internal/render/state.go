@@ -25,7 +25,7 @@ func Forecast(t *Buffer, f statefile.Forecast) {
 		t.Line("\nThis ends %s.", Plural(f.EndedPrograms, "running program"))
 	}
 	if len(f.Unknown) > 0 {
-		t.Line("\nThis cluster has no record of what happened after the save.\n%s", strings.Join(f.Unknown, "\n"))
+		t.Line("\nThis cluster has no record of what happened after the backup.\n%s", strings.Join(f.Unknown, "\n"))
 	}
 }
 

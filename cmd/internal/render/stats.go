@@ -97,8 +97,8 @@ func Stats(t *Buffer, job string, stats *musterv1.StatsResponse) {
 			q.draw(t, q.in(stats), axis)
 		}
 	}
-	t.Line("\nOn the axis, a number starts that attempt, and s is a save.%s\n",
-		textIf(stats.Ranks > 1, " Above it is the median rank."))
+	t.Line("\nOn the axis, a number marks the start of that attempt, and s marks a checkpoint.%s\n",
+		textIf(stats.Ranks > 1, " The median rank is shown above the axis."))
 }
 
 // axisText returns a line with the marks of attempts and saves. An attempt without room for its

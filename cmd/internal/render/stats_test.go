@@ -37,7 +37,7 @@ steps a second: last 6, peak 8
    rank 12  ▁▂_ ▃
             rank 12 on gpu 02 stands out
 
-On the axis, a number starts that attempt, and s is a save. Above it is the median rank.
+On the axis, a number marks the start of that attempt, and s marks a checkpoint. The median rank is shown above the axis.
 
 `, text.String())
 }

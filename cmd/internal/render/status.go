@@ -40,12 +40,12 @@ func Status(t *Buffer, status *musterv1.StatusResponse, hosts ...*musterv1.HostV
 	t.Line("")
 	nodeTable(t, status.GetNodes())
 	if sharesGPUs(status.GetState()) {
-		t.Line("\nNote: a world without --gpus or --devices sees all GPUs of its hosts, also those that other worlds hold.\n" +
-			"To keep new worlds apart, run 'muster cluster set unrequested-devices=slot'.")
+		t.Line("\nNote: a world without --gpus or --devices sees all GPUs of its hosts, including those that other worlds hold.\n" +
+			"To isolate new worlds, run 'muster cluster set unrequested-devices=slot'.")
 	}
 	if lacksMaxGrace(status.GetState()) {
 		t.Line("\nNote: with a long --grace or --backoff, a world keeps its hosts beyond time limits, preemptions and drains.\n" +
-			"To bound that, run 'muster cluster set max-grace=15m'. With max-grace=never it stays, without this note.")
+			"To limit this, run 'muster cluster set max-grace=15m'. To allow it and hide this note, set max-grace=never.")
 	}
 	if len(status.GetAlarms()) > 0 {
 		t.Line("\nAlarms:")

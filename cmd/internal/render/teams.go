@@ -14,7 +14,7 @@ func Teams(t *Buffer, answer *musterv1.TeamsResponse) {
 		t.Line("(%s)", age)
 	}
 	if len(answer.GetTeams()) == 0 {
-		t.Line("No team has limits, or holds anything.")
+		t.Line("No team has limits or holds any resources.")
 		return
 	}
 	TeamTable(t, answer.GetTeams()...)

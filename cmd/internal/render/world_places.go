@@ -23,7 +23,7 @@ func holdingPairs(view *musterv1.ViewResponse, world *musterv1.WorldView) (pairs
 		pairs = append(pairs, [2]string{"Time used", ageText(world.GetTimeUsedNs())})
 	}
 	if at := world.GetPreemptedAtNs(); at != 0 {
-		pairs = append(pairs, [2]string{"Preemption", "after its next save, or in " + ageText(at-view.GetClockNs()) + " at the latest"})
+		pairs = append(pairs, [2]string{"Preemption", "after its next checkpoint, or in " + ageText(at-view.GetClockNs()) + " at the latest"})
 	}
 	return pairs
 }

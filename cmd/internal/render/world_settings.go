@@ -83,7 +83,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.LogFile != "", "Log file", spec.LogFile)
 	add(spec.ErrorFile != "", "Error file", spec.ErrorFile)
 	add(spec.Ulimits != nil, "Ulimits", fsm.PrintUlimits(spec.Ulimits))
-	add(spec.Environment != nil, "Environment", "that of its submitter, encrypted")
+	add(spec.Environment != nil, "Environment", "the submitter's, encrypted")
 	for _, v := range exec.GetSecrets() {
 		add(!isImageLogin(exec, v), "Secret variable", v.GetName())
 	}

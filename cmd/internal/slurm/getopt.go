@@ -167,7 +167,7 @@ func (settings Settings) Check() (note string, err error) {
 	for _, s := range settings.inEffect() {
 		switch {
 		case s.Use == Unsupported:
-			return "", s.Errorf("Muster does not have that; %s", s.Instead)
+			return "", s.Errorf("Muster does not support this option; %s", s.Instead)
 		case s.Use == OfSite:
 			ofSite = append(ofSite, "--"+s.Name)
 		}
@@ -176,7 +176,7 @@ func (settings Settings) Check() (note string, err error) {
 		return "", nil
 	}
 	slices.Sort(ofSite)
-	note = "these options only concern a site's Slurm, and have no effect: " + strings.Join(ofSite, " ")
+	note = "these options are specific to a Slurm site, and have no effect: " + strings.Join(ofSite, " ")
 	if settings.Has("mail-type") || settings.Has("mail-user") {
 		note += "; for messages about a batch job, add '#MUSTER --notify URL'"
 	}
@@ -293,7 +293,7 @@ func (p *parser) readLetters(word string) error {
 func (p *parser) add(o *Option, value string, hasValue bool) error {
 	if o.value == requiredValue && !hasValue {
 		if len(p.words) == 0 {
-			return errorAt(p.origin, "--%s lacks its value: write --%[1]s=VALUE", o.Name)
+			return errorAt(p.origin, "--%s requires a value: write --%[1]s=VALUE", o.Name)
 		}
 		value = p.next()
 	}

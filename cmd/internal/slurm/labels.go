@@ -38,22 +38,22 @@ func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error
 	case len(labelsWhere(pool, func(key, _ string) bool { return key == PartitionLabel })) == 0:
 		notes = append(notes, "--partition has no effect, since no host has the label partition")
 	default:
-		return nil, nil, setting.Errorf("invalid partition specified: no host has that as its label partition; see 'muster sinfo'")
+		return nil, nil, setting.Errorf("invalid partition specified: no host has a partition label with that value; see 'muster sinfo'")
 	}
 	if s.GPUType != "" {
 		models := labelsWhere(pool, func(key, value string) bool { return key == GPULabel && isModel(value, s.GPUType) })
 		sets = combine(sets, models)
 		if len(sets) == 0 {
-			return nil, nil, s.gpuTypeSetting.Errorf("no host has that type in its label gpu: omit the type, or see 'muster hosts'")
+			return nil, nil, s.gpuTypeSetting.Errorf("no host has that type in its gpu label: omit the type, or see 'muster hosts'")
 		}
 	}
 	if setting, _ := s.given.Last("constraint"); setting.Value != "" {
 		if strings.ContainsAny(setting.Value, "*()") {
-			return nil, nil, setting.Errorf("Muster has no counts and parentheses here: join features with & or |")
+			return nil, nil, setting.Errorf("Muster does not support counts or parentheses in a constraint: join features with & or |")
 		}
 		sets = combine(sets, constraintSets(pool, setting.Value))
 		if len(sets) == 0 {
-			return nil, nil, setting.Errorf("no host has that as the key or the value of a label; see 'muster hosts'")
+			return nil, nil, setting.Errorf("no host has a label with that key or value; see 'muster hosts'")
 		}
 	}
 	return sets, notes, nil

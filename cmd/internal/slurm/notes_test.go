@@ -22,7 +22,7 @@ func TestReadScript_NotesWhatItDoesNotRead(t *testing.T) {
 		"#SBATCH -N2 #MUSTER --private":                   stray,
 		"#MUSTER --preemptible #MUSTER --private":         stray,
 		"true\n#SBATCH -N2":                               "j:3: this line has no effect as #SBATCH",
-		"#SBATCH --container-image=a.org#b":               `j:2: the # after "--container-image=a.org" begins a comment`,
+		"#SBATCH --container-image=a.org#b":               `j:2: the # after "--container-image=a.org" starts a comment`,
 		"#MUSTER --env A=\xe9":                            `j:2: the line is not UTF-8, and is read as Latin-1: "--env A=é"`,
 		"cat <<E\n#!/bin/sh\nE\n#MUSTER --private":        "j:5: this line has no effect",
 

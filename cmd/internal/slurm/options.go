@@ -28,7 +28,7 @@ func sharedOptions() Options {
 		Refused("gpus-per-socket= tres-per-task=", "use --gpus-per-node, --gpus-per-task or --cpus-per-task"),
 		Refused("bb= bbf=", "copy the files in the script"),
 		Refused("uid= gid=", "a job runs as its submitter"),
-		Refused("container=", "give the root directory of that bundle to --container-image"),
+		Refused("container=", "pass the root directory of that bundle to --container-image"),
 		Site("segment= spread-segments consolidate-segments stepmgr oom-kill-step[=] extra=").Unabbreviated(),
 		Refused("tres-bind=", "use --gpu-bind").Unabbreviated(),
 		Refused("container-id=", "use --container-image").Unabbreviated(),
@@ -57,12 +57,12 @@ var SrunOptions = sync.OnceValue(func() Options {
 		Refused("external-launcher", "use --overlap").Unabbreviated(),
 		Refused("wait-for-children", "let the task wait for its children").Unabbreviated(),
 		Refused("test-only", "omit it inside a job"),
-		Refused("multi-prog", "let one script choose its program by $SLURM_PROCID"),
+		Refused("multi-prog", "use one script that selects its program by $SLURM_PROCID"),
 		Refused("prolog= epilog= task-prolog= task-epilog=", "run that program in the script, or in a wrapper of the task"),
 		Refused("bcast[=] bcast-exclude= send-libs[=]", "use a shared file system, or '#MUSTER --upload DIR'"),
 		Refused("het-group= pack-group=", "use a job file with roles"),
 		Refused("d|dependency= I|immediate[=] Z|no-allocate", "order the steps in the script"),
-		Refused("hostfile=", "give each step its nodes with --nodelist"),
+		Refused("hostfile=", "select the nodes of each step with --nodelist"),
 		Refused("signal=", "give it to sbatch"),
 	)
 })

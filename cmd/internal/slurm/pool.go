@@ -89,7 +89,7 @@ func (s Size) Place(pool []Host) (Placement, error) {
 		return Placement{}, err
 	}
 	if len(sets) > 1 {
-		notes = append(notes, "of the kinds of host that would do, the job gets those with "+printLabels(best.Labels))
+		notes = append(notes, "several kinds of host match; the job uses those with "+printLabels(best.Labels))
 	}
 	if gpus := best.Nodes * ceilDiv(s.GPUs, best.Nodes); gpus > s.GPUs {
 		notes = append(notes, fmt.Sprint("all nodes get the same number of GPUs, so the job takes ", gpus))
@@ -121,7 +121,7 @@ func (s Size) placeOnUsable(pool []Host, sets []labelSet, least, most int) (Plac
 		p, err = s.placeOnBest(domains{"": pool}, sets, least, most)
 	}
 	if p.supply > tooFewHosts {
-		p.Notes = append(p.Notes, "too few of the hosts that fit are open to the job now, so it may wait; see 'muster explain'")
+		p.Notes = append(p.Notes, "too few suitable hosts are available to the job now, so it may wait; see 'muster explain'")
 	}
 	return p, err
 }

@@ -71,18 +71,18 @@ func ReadContainer(given Settings, dir string) (c Container, notes []string, _ e
 		}
 	}
 	if _, mode, _ := strings.Cut(given.Value("container-name"), ":"); mode != "" && mode != "auto" {
-		notes = append(notes, ":"+mode+" in --container-name has no effect: a step enters the container, or creates it")
+		notes = append(notes, ":"+mode+" in --container-name has no effect: a step enters the container if it exists, and otherwise creates it")
 	}
 	return c, notes, nil
 }
 
 func (c *Container) apply(s Setting, dir string) (err error) {
 	if s.value == requiredValue && s.Value == "" {
-		return errors.New("it is empty: give a value, or omit the option")
+		return errors.New("the value is empty: specify one, or omit the option")
 	}
 	isPath := slices.Contains([]string{"container-image", "container-mounts", "container-workdir"}, s.Name)
 	if isPath && !utf8.ValidString(s.Value) {
-		return errors.New("that is not UTF-8: write it in that encoding")
+		return errors.New("the value is not valid UTF-8: convert it to UTF-8")
 	}
 	switch s.Name {
 	case "container-image":
@@ -91,7 +91,7 @@ func (c *Container) apply(s Setting, dir string) (err error) {
 		c.Workdir = filepath.Join("/", s.Value)
 	case "container-env":
 		if strings.Contains(s.Value, "=") {
-			return errors.New("give only names, and export their values")
+			return errors.New("specify only variable names, and export their values")
 		}
 		c.Env = append(c.Env, strings.Split(s.Value, ",")...)
 	case "container-name":
@@ -117,7 +117,7 @@ func imageOfPyxis(text, dir string) (string, error) {
 	}
 	text = strings.TrimPrefix(text, "docker://")
 	if strings.Contains(text, "://") {
-		return "", errors.New("hosts read no images from a daemon: push it, or give a file of 'docker save'")
+		return "", errors.New("hosts cannot read images from a daemon: push the image, or specify a file written by 'docker save'")
 	}
 	withoutDigest, _, _ := strings.Cut(text, "@sha256:")
 	afterUser := strings.LastIndex(withoutDigest, "@") + 1
@@ -140,7 +140,7 @@ func (c *Container) readMount(entry, dir string) error {
 		return fmt.Errorf("%s is not available: mount an empty directory, such as one below $SLURM_TMPDIR", source)
 	}
 	if !isPathForPyxis(source) || !isPathForPyxis(target) {
-		return fmt.Errorf("%.80q is no mount: write SOURCE:TARGET[:ro], and begin both paths with / or ./", entry)
+		return fmt.Errorf("%.80q is not a valid mount: write SOURCE:TARGET[:ro], and begin both paths with / or ./", entry)
 	}
 	isReadOnly := false
 	for flag := range strings.SplitSeq(flags, "+") {
@@ -148,7 +148,7 @@ func (c *Container) readMount(entry, dir string) error {
 		case flag == "ro" || flag == "rw":
 			isReadOnly = flag == "ro"
 		case flag != "" && !slices.Contains(strings.Fields(harmlessMountFlags), flag):
-			return fmt.Errorf("the flag %.80q is not available: give ro or rw", flag)
+			return fmt.Errorf("the flag %.80q is not available: use ro or rw", flag)
 		}
 	}
 	c.AddMount(absoluteIn(dir, source), absoluteIn("/", target), isReadOnly)

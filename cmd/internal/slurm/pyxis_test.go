@@ -57,15 +57,15 @@ func TestReadContainer_ListsGrowAndOverrideVariables(t *testing.T) {
 
 func TestReadContainer_Refusals(t *testing.T) {
 	for line, want := range map[string]string{
-		"--container-image=":              "it is empty",
+		"--container-image=":              "the value is empty",
 		"--container-image=dockerd://a":   "docker save",
-		"--container-mounts=:/a":          "is no mount",
-		"--container-mounts=/a:ro":        "is no mount",
+		"--container-mounts=:/a":          "is not a valid mount",
+		"--container-mounts=/a:ro":        "is not a valid mount",
 		"--container-mounts=tmpfs:/a":     "$SLURM_TMPDIR",
 		"--container-mounts=/a:/b:noexec": `"noexec" is not available`,
 		"--container-name=../a":           "without a slash",
 		"--container-name=a:b":            "or a colon",
-		"--container-env=A=1":             "only names",
+		"--container-env=A=1":             "only variable names",
 		"--container-save=a.sqsh":         "build the image beforehand",
 		"--container-entrypoint":          "begin the command",
 	} {

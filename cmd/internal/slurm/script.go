@@ -83,7 +83,7 @@ func checkScript(name, text string) error {
 	case strings.HasPrefix(text, "\xff\xfe"), strings.HasPrefix(text, "\xfe\xff"):
 		return errorAt(lineOf(0), "the script is in UTF-16: save it as UTF-8")
 	case !strings.HasPrefix(text, "#!"):
-		return errorAt(lineOf(0), "this is no batch script: begin it with #! and an interpreter, such as #!/bin/bash")
+		return errorAt(lineOf(0), "this is not a batch script: begin it with #! and an interpreter, such as #!/bin/bash")
 	case strings.Contains(text, "\x00"):
 		return errorAt(lineOf(strings.Index(text, "\x00")), "the script has a NUL byte: keep binary data in another file")
 	case strings.Contains(text, "\r\n"):
@@ -118,7 +118,7 @@ func (s *Script) readLine(origin, line string) error {
 	case err != nil || len(others) == 0:
 		return err
 	case others[0] == "hetjob" || others[0] == "packjob":
-		return errorAt(origin, "Muster has no heterogeneous jobs: use a job file with roles")
+		return errorAt(origin, "Muster does not support heterogeneous jobs: use a job file with roles")
 	}
 	return errorAt(origin, "invalid directive %.80q: put a value with spaces in plain quotes, and a comment after #", others[0])
 }
@@ -135,7 +135,7 @@ func (s *Script) readWords(origin, line string) ([]string, error) {
 			origin, strings.Join(words, " "))
 	}
 	if isCut {
-		s.notef("%s: the # after %.80q begins a comment: put the value in quotes if it goes on",
+		s.notef("%s: the # after %.80q starts a comment: put the value in quotes if the # is part of it",
 			origin, words[len(words)-1])
 	}
 	return words, nil

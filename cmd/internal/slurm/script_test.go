@@ -41,7 +41,7 @@ func TestParse_ReadsTheFormsOfGetopt(t *testing.T) {
 		"--nodez=2":      `unrecognized option "--nodez": check its spelling`,
 		"-lé":            `unrecognized option "-é": check its spelling`,
 		"--label=yes":    `--label takes no value: omit "=yes"`,
-		"-N":             "--nodes lacks its value: write --nodes=VALUE",
+		"-N":             "--nodes requires a value: write --nodes=VALUE",
 		"\u2013nodes=2":  "\"\u2013nodes=2\" begins with the typographic dash U+2013: type - or -- instead",
 		"-\u2014nodes=2": "\"-\u2014nodes=2\" begins with the typographic dash U+2014: type - or -- instead",
 	} {
@@ -73,10 +73,10 @@ func TestOptions_HaveDistinctNames(t *testing.T) {
 func TestCheck_DropsNothingInSilence(t *testing.T) {
 	note, err := settingsOf(t, "-A lab --nodes=2 --mail-type=END --account=x").Check()
 	require.NoError(t, err)
-	assert.Equal(t, "these options only concern a site's Slurm, and have no effect: --account --mail-type; "+
+	assert.Equal(t, "these options are specific to a Slurm site, and have no effect: --account --mail-type; "+
 		"for messages about a batch job, add '#MUSTER --notify URL'", note)
 	_, err = settingsOf(t, "-A lab --begin=now").Check()
-	require.EqualError(t, err, `--begin "now": Muster does not have that; submit the job when it may run, or use --dependency`)
+	require.EqualError(t, err, `--begin "now": Muster does not support this option; submit the job when it may run, or use --dependency`)
 }
 
 func TestSettings_ReplacedOnesAreNotChecked(t *testing.T) {
@@ -119,7 +119,7 @@ var scripts = map[string]string{
 	"\ufeff#!/bin/sh\n#SBATCH\u00a0--nodes\u00a02\n": "nodes=2",
 
 	"":                                   "j: the script is empty",
-	"echo\n":                             "j:1: this is no batch script",
+	"echo\n":                             "j:1: this is not a batch script",
 	"\xff\xfe#\x00!\x00":                 "j:1: the script is in UTF-16",
 	"#!/bin/sh\n#SBATCH -N2\r\n":         "j:2: the script has DOS line breaks",
 	"#!/bin/sh\r#SBATCH -N2\r":           "j:1: the lines of the script end with CR",
@@ -128,7 +128,7 @@ var scripts = map[string]string{
 	"#!/bin/sh\n#SBATCH -J 'open\n":      "j:2: the quote ' is not closed",
 	"#!/bin/sh\n#SBATCH -N2 \\\n":        "nodes=2",
 	"#!/bin/sh\n#SBATCH -J two words\n":  `j:2: invalid directive "words"`,
-	"#!/bin/sh\n#SBATCH hetjob\n":        "j:2: Muster has no heterogeneous jobs",
+	"#!/bin/sh\n#SBATCH hetjob\n":        "j:2: Muster does not support heterogeneous jobs",
 }
 
 func TestReadScript(t *testing.T) {

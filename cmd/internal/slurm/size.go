@@ -61,7 +61,7 @@ func ReadSize(given Settings) (Size, error) {
 		case gpus[name] != nil:
 			*gpus[name], err = s.readGPUs(setting, value)
 		case memories[name] != nil && hasOtherMemory:
-			err = fmt.Errorf("it excludes --%s: give only one of them", memory.Name)
+			err = fmt.Errorf("cannot be combined with --%s: specify only one of them", memory.Name)
 		case memories[name] != nil:
 			memory = setting
 			*memories[name], err = parseMegabytes(value)
@@ -155,7 +155,7 @@ func (s *Size) readGPUs(setting Setting, text string) (int, error) {
 	}
 	n, err := ParseCount(count, 0)
 	if err != nil {
-		return 0, errors.New("give a number of GPUs, perhaps after one type, such as 4 or a100:4")
+		return 0, errors.New("specify a number of GPUs with an optional type, such as 4 or a100:4")
 	}
 	if model != "" {
 		s.GPUType, s.gpuTypeSetting = model, setting
@@ -172,7 +172,7 @@ func (s *Size) readGres(setting Setting) (int, error) {
 	}
 	name, rest, _ := strings.Cut(text, ":")
 	if name != "gpu" || strings.Contains(rest, ",") {
-		return 0, errors.New("the only resource here is gpu: write gpu:4 or gpu:a100:4, and select other hosts with --constraint")
+		return 0, errors.New("the only supported resource is gpu: write gpu:4 or gpu:a100:4, and select other hosts with --constraint")
 	}
 	if _, err := strconv.Atoi(rest); err != nil && !strings.Contains(rest, ":") {
 		rest += ":1" // the count defaults to 1
@@ -243,17 +243,17 @@ func (s Size) Shortage(share, room Share, whose string) error {
 	switch {
 	case share.GPUs > room.GPUs:
 		return s.Blame("gpus-per-task gres gpus-per-node gpus"+tasks,
-			"GPUs on each node: that needs %d, and %s %d", share.GPUs, whose, room.GPUs)
+			"GPUs on each node: the job needs %d, and %s %d", share.GPUs, whose, room.GPUs)
 	case share.CPUs > room.CPUs && s.HasDefaultCPUs && share.CPUs == share.GPUs*s.CPUsPerGPU:
-		return fmt.Errorf("processors on each node: your team's default of %d for each GPU needs %d, and %s %d; give --cpus-per-gpu",
+		return fmt.Errorf("CPUs on each node: your team's default of %d for each GPU needs %d, and %s %d; specify --cpus-per-gpu",
 			s.CPUsPerGPU, share.CPUs, whose, room.CPUs)
 	case share.CPUs <= room.CPUs && s.HasDefaultMemory:
-		return fmt.Errorf("memory on each node: your team's default needs %dM, and %s %dM; give --mem", share.Memory, whose, room.Memory)
+		return fmt.Errorf("memory on each node: your team's default needs %dM, and %s %dM; specify --mem", share.Memory, whose, room.Memory)
 	case share.CPUs > room.CPUs:
 		return s.Blame("cpus-per-task cpus-per-gpu mincpus"+tasks,
-			"processors on each node: that needs %d, and %s %d", share.CPUs, whose, room.CPUs)
+			"CPUs on each node: the job needs %d, and %s %d", share.CPUs, whose, room.CPUs)
 	}
-	return s.Blame("mem mem-per-cpu mem-per-gpu", "memory on each node: that needs %dM, and %s %dM", share.Memory, whose, room.Memory)
+	return s.Blame("mem mem-per-cpu mem-per-gpu", "memory on each node: the job needs %dM, and %s %dM", share.Memory, whose, room.Memory)
 }
 
 // Blame returns an error that names the first given option in options, a space-separated list.

@@ -27,7 +27,7 @@ type Dependency struct{ Kind, Job string }
 // ParseDependencies reads a list such as "afterok:7:8,singleton".
 func ParseDependencies(list string) (all []Dependency, _ error) {
 	if strings.Contains(list, "?") {
-		return nil, errors.New("a job waits for all its dependencies here: join them with a comma")
+		return nil, errors.New("Muster does not support ?, since a job waits for all its dependencies: join them with a comma")
 	}
 	isID := regexp.MustCompile(`^\d+(_\d+)?$`).MatchString
 	for item := range strings.FieldsFuncSeq(strings.ToLower(list), func(r rune) bool { return r == ',' }) {
@@ -41,12 +41,12 @@ func ParseDependencies(list string) (all []Dependency, _ error) {
 		case isID(item):
 			kind, jobs = AfterAny, item
 		case kind != AfterOK && kind != AfterAny && kind != AfterNotOK:
-			return nil, errors.New("the kinds of dependency here are afterok, afterany, afternotok and singleton")
+			return nil, errors.New("the supported dependency types are afterok, afterany, afternotok and singleton")
 		}
 		for job := range strings.SplitSeq(jobs, ":") {
 			job = strings.TrimSuffix(job, "_*") // 7_* means the whole array 7
 			if !isID(job) {
-				return nil, errors.New("give the numbers of jobs, such as afterok:7:8; 'sbatch --parsable' prints only that")
+				return nil, errors.New("specify job IDs, such as afterok:7:8; 'sbatch --parsable' prints only the ID")
 			}
 			all = append(all, Dependency{kind, job})
 		}
@@ -115,7 +115,7 @@ func (settings Settings) IsCyclic() (bool, error) {
 	case "cyclic":
 		return true, nil
 	}
-	return false, s.Errorf("Muster numbers tasks as block or as cyclic: give one of these")
+	return false, s.Errorf("Muster supports only the block and cyclic distributions: specify one of them")
 }
 
 // TimeLimit reads --time; 0 = none.

@@ -143,7 +143,7 @@ func Predict(live, file *Summary) Forecast {
 		if saved := past[current.life()]; saved == nil {
 			add(current, Effect{Outcome: OutcomeGone, EndedPrograms: running, Detail: "it is not in the file; create it again if you need it"})
 		} else if saved.Ended != 0 {
-			detail := "it has ended in the file, and will be shown as " + saved.Status()
+			detail := "it had already ended at the time of the backup, and will be shown as " + saved.Status()
 			add(current, Effect{Outcome: OutcomeEnds, EndedPrograms: running, Detail: detail})
 		}
 	}
@@ -152,8 +152,8 @@ func Predict(live, file *Summary) Forecast {
 	})
 	if !sameCluster {
 		f.Unknown = append(f.Unknown,
-			"Programs that were started after the save will be ended when their hosts return. They cannot be listed.",
-			"A host that logged in after the save will be refused. Its programs go on until it logs in again.")
+			"Programs that were started after the backup will be stopped when their hosts reconnect. They cannot be listed.",
+			"A host that logged in after the backup will be rejected. Its programs keep running until it logs in again.")
 	}
 	return f
 }
@@ -222,9 +222,9 @@ func compareRuns(saved, current *World) (d difference) {
 func effectOn(saved, current *World) Effect {
 	d := compareRuns(saved, current)
 	hasEnded := current.WorldRecord == nil || current.Ended != 0
-	since := "it has ended since the save"
+	since := "it has ended since the backup"
 	if !hasEnded {
-		since = "ranks have ended or started since the save"
+		since = "ranks have ended or started since the backup"
 	}
 	switch {
 	case !hasEnded && d.stray+d.lost+d.ordered+d.left == 0:
@@ -232,7 +232,10 @@ func effectOn(saved, current *World) Effect {
 	case saved.End != nil:
 		return Effect{Outcome: OutcomeEnds, EndedPrograms: d.stray + d.kept, Detail: endsAs(saved)}
 	case saved.Stop != 0: // A stop without a final status is a restart.
-		return Effect{Outcome: OutcomeRunsAgain, EndedPrograms: d.stray, Detail: since + "; it restarts in the file, and will run again"}
+		return Effect{
+			Outcome: OutcomeRunsAgain, EndedPrograms: d.stray,
+			Detail: since + "; it was restarting at the time of the backup, and will run again",
+		}
 	case d.lost+d.ordered > 0:
 		e, endsAll := afterLoss(saved)
 		e.EndedPrograms = d.stray
@@ -246,13 +249,16 @@ func effectOn(saved, current *World) Effect {
 		}
 		return e
 	case saved.waits():
-		return Effect{Outcome: OutcomeRunsAgain, EndedPrograms: d.stray, Detail: since + "; it waits in the file, and will run again"}
+		return Effect{
+			Outcome: OutcomeRunsAgain, EndedPrograms: d.stray,
+			Detail: since + "; it was waiting at the time of the backup, and will run again",
+		}
 	}
 	return Effect{Outcome: OutcomeUnhealthy, EndedPrograms: d.stray, Detail: since + "; " + lacksRanks(saved)}
 }
 
 func endsAs(saved *World) string {
-	return "it is stopping in the file, and will be shown as " + fsm.StatusName(saved.End.GetStatus())
+	return "it was stopping at the time of the backup, and will be shown as " + fsm.StatusName(saved.End.GetStatus())
 }
 
 // afterLoss returns how a world's policy reacts to lost runs, and whether the surviving runs end.
@@ -290,7 +296,8 @@ func guess(saved *World) Effect {
 	case saved.End != nil:
 		return Effect{Outcome: OutcomeEnds, Detail: endsAs(saved)}
 	case saved.Stop != 0 || saved.waits():
-		return Effect{Outcome: OutcomeUnknown, Detail: "it waits in the file; it will run, and so run again if it has run since the save"}
+		return Effect{Outcome: OutcomeUnknown, Detail: "it was waiting at the time of the backup; " +
+			"it will run, even if it has already run since then"}
 	case len(saved.runs) == 0:
 		loss.Detail = lacksRanks(saved)
 	}

@@ -66,7 +66,7 @@ func (f *facts) compose(advise Adviser, now time.Time) message {
 		f.job.Jobs[0] = advise(f.job.Jobs[0]).(*musterv1.JobView)
 		render.JobExplanation(t, f.job, nil)
 	case job.Private:
-		t.Line("The job is private, so this mail has no details.")
+		t.Line("The job is private, so this email contains no details.")
 	default:
 		t.Line("why: %s", render.OneLine(advise(job).(*musterv1.JobSummary).Reason))
 	}

@@ -48,7 +48,7 @@ var defaultPorts = map[string]string{withStartTLS: "587", withTLS: "465", withou
 func ParseRelay(text string) (*url.URL, error) {
 	relay, err := url.Parse(text)
 	if err != nil || defaultPorts[relay.Scheme] == "" || relay.Hostname() == "" || strings.Trim(relay.Path+relay.RawQuery, "/") != "" {
-		return nil, errors.New("give smtp://[USER@]HOST[:587] for STARTTLS, smtps://[USER@]HOST[:465] for TLS, or smtp+insecure://HOST[:25]")
+		return nil, errors.New("use smtp://[USER@]HOST[:587] for STARTTLS, smtps://[USER@]HOST[:465] for TLS, or smtp+insecure://HOST[:25]")
 	}
 	port := cmp.Or(relay.Port(), defaultPorts[relay.Scheme])
 	_, hasPassword := relay.User.Password()
@@ -57,9 +57,9 @@ func ParseRelay(text string) (*url.URL, error) {
 	case err != nil || number == 0:
 		return nil, errors.New("give a port from 1 to 65535")
 	case hasPassword:
-		return nil, errors.New("other users could read the password there; put it in the file of --mail-password-file")
+		return nil, errors.New("other users could read a password in the URL; put it in a file and pass --mail-password-file")
 	case relay.User != nil && relay.Scheme == withoutTLS:
-		return nil, errors.New("a login needs TLS; give smtp:// or smtps://")
+		return nil, errors.New("a login requires TLS; use smtp:// or smtps://")
 	}
 	relay.Host = net.JoinHostPort(relay.Hostname(), port)
 	return relay, nil
@@ -158,7 +158,7 @@ func (c *Config) newClient(ctx context.Context) (*gomail.Client, error) {
 func (c *Config) ReadPassword() (string, error) {
 	text, err := smallfile.Read(c.PasswordFile)
 	if err != nil {
-		return "", fmt.Errorf("read the password of the mail relay: %w", err)
+		return "", fmt.Errorf("cannot read the mail relay password: %w", err)
 	}
 	password, _, _ := strings.Cut(text, "\n")
 	return strings.TrimSuffix(password, "\r"), nil

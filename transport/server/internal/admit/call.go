@@ -11,7 +11,7 @@ import (
 // The reasons of a refusal.
 var (
 	ErrFull = errors.New("too many of your calls are waiting")
-	ErrLate = errors.New("its turn would come after its deadline")
+	ErrLate = errors.New("the call would time out before it could be served")
 )
 
 const (
