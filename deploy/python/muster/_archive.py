@@ -73,7 +73,7 @@ class Listing:
 
     def _note(self, note: str) -> None:
         if len(self.notes) <= _MAX_NOTES:
-            self.notes.append(note if len(self.notes) < _MAX_NOTES else "more entries stay behind for such reasons")
+            self.notes.append(note if len(self.notes) < _MAX_NOTES else "more entries are not uploaded, for similar reasons")
 
     def _scan(self, directory: str, inherited: Ignores) -> Iterator[tuple[str, Ignores]]:
         """Add the entries of a directory, and yield its subdirectories."""
@@ -99,7 +99,7 @@ class Listing:
             elif stat.S_ISLNK(info.st_mode):
                 entry = _Entry(name, tarfile.SYMTYPE, target=self._target(name))
             else:
-                return self._note(f"{name!r} stays behind: it is a socket, a pipe or a device")
+                return self._note(f"{name!r} is not uploaded: it is a socket, a pipe or a device")
         if not _fits(name):
             raise UploadError(f"the path {name[:200]!r}… has more than {MAX_PATH} bytes; shorten it, or list it in {MUSTER_IGNORE}")
         self._entries.append(entry)
@@ -119,7 +119,7 @@ class Listing:
         with contextlib.suppress(OSError):
             if _stays_inside(name, direct := os.path.relpath(os.path.realpath(path, strict=True), os.path.dirname(path))):
                 return direct
-        advice = f"replace it by a copy, or list it in {MUSTER_IGNORE}"
+        advice = f"replace it with a copy, or list it in {MUSTER_IGNORE}"
         for parent in PurePath(name).parents[:-1]:
             if os.path.lexists(self._path(f"{parent}/pyvenv.cfg")):
                 advice = f"a virtual environment does not work elsewhere, so list '{parent}/' in {MUSTER_IGNORE}"
@@ -170,7 +170,7 @@ class Listing:
                 if len(piece := file.read(wanted)) < wanted:
                     raise _changed(entry.name)
                 if entry.size <= _PIECE and CREDENTIAL.search(_input.decode(piece)):
-                    return self._note(f"{entry.name!r} stays behind: it has a secret or a token of Muster")
+                    return self._note(f"{entry.name!r} is not uploaded: it contains a Muster secret or token")
                 yield framing, piece
                 framing = b""
             after = os.fstat(file.fileno())

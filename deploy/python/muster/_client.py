@@ -53,20 +53,21 @@ def _ns(time: Duration) -> int:
 class Client:
     """A client of one cluster. It connects at its first call. Threads can share it, processes cannot.
 
-    servers has at least one host:port, host or https://host:port. The default is those of
-    MUSTER_SERVERS or of the login, and those that earlier clients and commands have learned from them.
+    servers lists at least one address as host:port, host or https://host:port. By default, the client uses the servers
+    in MUSTER_SERVERS or in your login, and any others that earlier clients and commands have discovered through them.
 
     The credential is the first of cert (with key and ca), token, token_file, MUSTER_TOKEN,
     MUSTER_TOKEN_FILE and the user's login. insecure allows an open cluster, as MUSTER_INSECURE=1
     does. A call retries for timeout seconds, and then raises Unavailable.
 
-    Inside a job, MUSTER_TOKEN has the pass of the rank. Calls that need more use the user's login, but only if it
-    is that of the job's owner.
+    Inside a job, MUSTER_TOKEN contains the rank's pass. Calls that require more rights use the user's login, but only if
+    that login belongs to the job's owner.
 
     Times are seconds or a timedelta. Files, arguments and the values of variables may be Path objects.
 
     A method that takes a world also takes a job or its number. logs, procs, wait, stop, restart, requeue, signal,
-    run_again, delete_world, queue and watch cover a whole array or job of roles. The others raise Refused, which lists its worlds.
+    run_again, delete_world, queue and watch cover a whole array or job of roles. For such a job,
+    the other methods raise Refused, which lists the job's worlds.
     """
 
     def __init__(
@@ -170,15 +171,15 @@ class Client:
         In name, %j stands for the job's number. log_file, such as "logs/%x-%r.out", also gets the output: %x is the name, %j the
         number, %r the rank and %a the task. requeue_at_limit is how often the job queues again at its time limit.
         error_file gets the standard error instead. store_script stores the command's script with the job, so that later edits
-        have no effect. The copy runs from another directory, so sys.path lacks that of the script.
+        have no effect. The copy runs from another directory, so the script's own directory is not in sys.path.
         The other keywords are those of create_world: see help(muster.WorldSettings).
 
-        upload is a directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore.
+        upload is a directory to snapshot for the program, without the files that .gitignore and .musterignore exclude.
         The program starts in that copy, and files that it writes there stay on its host. on_progress gets the step, which
         is "pack" or "send", the bytes that are done, and their total.
 
         array, such as range(100) or "0-99%8", runs the program once for each index, and at_once limits how many run together.
-        max_failed gives the array up after that many failed tasks.
+        max_failed aborts the array after that many failed tasks.
         after waits until jobs or worlds have completed, after_any for any end, and after_failure for any other end.
         after_namesakes waits for your earlier jobs of the same name. With one of these, the result is a JobSet.
         """
@@ -202,9 +203,9 @@ class Client:
     def submit_job(
         self, job: Mapping[str, Any] | None = None, /, *, wait: bool = False, on_progress: Progress | None = None, **keys: Any,
     ) -> JobSet:
-        """Submit a job of roles, as `muster submit -f` does. job has the keys of a job file, and keywords override its top.
+        """Submit a job of roles, as `muster submit -f` does. job has the keys of a job file, and keywords override its top-level keys.
 
-        A key may have _ for -, and takes the forms of the keywords of submit. Paths are relative to this process's directory.
+        Keys may use _ instead of -, and accept the same values as in submit. Paths are relative to this process's directory.
         """
         request, uploads = job_request({} if job is None else job, keys)
         pin_images(self, (role.world for role in request.spec.roles))
@@ -225,8 +226,8 @@ class Client:
     ) -> list[api.JobSummary]:
         """Return your jobs of all kinds, as `muster jobs` does. all, owner and team select those of others.
 
-        Patterns such as "sweep-*", status such as "failed", and labels narrow the list. It has the jobs that have
-        ended since a date, a datetime or a duration before now, also from the history. None leaves out all ended ones.
+        Patterns such as "sweep-*", status such as "failed", and labels narrow the list. The list includes jobs that ended
+        after since (a date, a datetime or a duration before now), also from the history. since=None omits all ended jobs.
         """
         request = api.ListJobsRequest(
             mine=not (all or owner or team), owner=text("owner", owner), team=text("team", team), statuses=to_statuses(status),
@@ -237,7 +238,7 @@ class Client:
         return list({job.generation: job for page in self._pages(request) for job in page.jobs}.values())
 
     def find_job(self, name: str | int, *, generation: int = 0) -> JobHandle:
-        """Return a job of any kind, a task or a replica, also from the history. A number stands for the name that has it."""
+        """Return a job of any kind, a task or a replica, also from the history. A job number can replace the name."""
         found = _names.look_up(self, text("name", str(name)), generation)
         return FoundJob(self, found.part.world or found.job.job, found.job.generation)
 
@@ -284,7 +285,7 @@ class Client:
     ) -> Iterator[LogLine]:
         """Return the output of all ranks or of one, line by line. The arguments are the flags of `muster logs`.
 
-        lines begins with that many last lines of each rank. follow continues until the world has ended, also through
+        lines limits earlier output to the last N lines per rank. follow continues until the world has ended, also through
         outages. A note names output that is missing, and why. Without on_note, it is a RuntimeWarning.
         """
 
@@ -320,7 +321,7 @@ class Client:
         self, world: str | int, command: Sequence[StrPath] = (), *, env: Mapping[str, StrPath] | None = None,
         secret_env: Mapping[str, StrPath] | None = None, unset_env: Sequence[str] = (), cwd: StrPath | None = None,
     ) -> api.RestartResponse:
-        """Change the program of a world or its variables, and restart all ranks. The world keeps all that is not given.
+        """Change the program of a world or its variables, and restart all ranks. Omitted settings stay unchanged.
 
         The arguments are the flags of `muster world update`. A RuntimeWarning names the secret variables that the
         cluster could not keep, as the field dropped_secrets of the result does.
@@ -389,7 +390,7 @@ class Client:
     def wait(
         self, world: str | int, until: Literal["live", "completed", "ended"] = "completed", *, timeout: Duration = math.inf,
     ) -> api.WorldView:
-        """Wait for a status, also through outages. Raise WorldEnded if it can no longer come, or Timeout.
+        """Wait for a status, also through outages. Raise WorldEnded if the world can no longer reach it, or Timeout.
 
         "live" also works before the world exists, and accepts a completed world. For a job, the result has only
         its name, generation, condition and first cause.
@@ -513,7 +514,7 @@ class Client:
         return [host for page in self._pages(api.HostsRequest()) for host in page.hosts]
 
     def cordon(self, host: str, *, reason: str = "", gpus: Sequence[int | str] | None = None) -> api.ScheduleHostResponse:
-        """Give a host, or only some of its GPUs, no new work."""
+        """Stop scheduling new work on a host, or on some of its GPUs."""
         return self._schedule(host, api.Scheduling.STATE_CORDONED, reason, gpus=gpus)
 
     def drain(
@@ -531,7 +532,7 @@ class Client:
         return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace, by_ns=by_ns, backfill=backfill)
 
     def uncordon(self, host: str, *, gpus: Sequence[int | str] | None = None) -> api.ScheduleHostResponse:
-        """Give a host new work again, or only return some of its GPUs after a cordon or a fault."""
+        """Resume scheduling on a host, or return some of its GPUs to service after a cordon or a fault."""
         return self._schedule(host, api.Scheduling.STATE_UNSPECIFIED, gpus=gpus)
 
     def _schedule(
@@ -562,7 +563,7 @@ class Client:
         return [world for world in self.queue() if world.world in names]
 
     def usage(self, since: date | Span | None = None, *, team: str = "", until: date | None = None) -> api.UsageResponse:
-        """Return what worlds have held: totals by team and owner, and days by day and team.
+        """Return resource usage: totals by team and owner, and days by day and team.
 
         since is a date, a datetime, or a duration before now such as "30d". Its whole day in UTC counts. The default is
         all 400 days that the cluster keeps. until is the first day after the period.
@@ -584,7 +585,7 @@ class Client:
         default_cpus_per_gpu: float | str | None = None, default_memory_per_gpu: float | str | None = None,
         default_memory_per_cpu: float | str | None = None,
     ) -> api.SetTeamResponse:
-        """Change the limits of a team, as an operator without a team. The team keeps all that are not given.
+        """Change the limits of a team, as an operator without a team. Omitted limits stay unchanged.
 
         The arguments are the flags of `muster team set`. reset names the limits to remove, such as ["max_gpus", "max_time"].
         """

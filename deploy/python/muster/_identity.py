@@ -64,7 +64,7 @@ class Login(NamedTuple):
 def _parse(text: str, source: str) -> Login:
     if match := _LOGIN.fullmatch(text.strip()):
         return Login(*match.groups(""))
-    raise ConfigError(f"cannot use {source}: it is no token of Muster; copy all of it, or give an invitation to 'muster login'")
+    raise ConfigError(f"cannot use {source}: it is not a Muster token; copy all of it, or pass an invitation to 'muster login'")
 
 
 def _logins(path: str) -> list[Login]:

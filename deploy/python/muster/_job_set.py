@@ -22,7 +22,7 @@ from ._transport import pauses
 class JobSet(JobHandle):
     """A job of roles, an array, or a job that waits for others. It runs on if this object or this process ends.
 
-    It has the members of Job, and those that only several worlds need. The methods concern only its
+    It has the methods of Job, and more for jobs of several worlds. The methods concern only its
     generation, and never a later job of the same name.
     """
 
@@ -77,7 +77,7 @@ class JobSet(JobHandle):
         return self._change(api.ChangeJobRequest(scale=api.ChangeJobRequest.Scale(role=text("role", role), replicas=replicas)))
 
     def retry(self) -> api.ChangeJobResponse:
-        """Run the tasks of an array again that have failed or were stopped."""
+        """Rerun an array's failed and stopped tasks."""
         logins = fresh_logins(self._client, self.name, is_world=False)
         return self._change(api.ChangeJobRequest(retry=api.ChangeJobRequest.Retry(), image_logins=logins))
 

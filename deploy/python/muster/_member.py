@@ -96,7 +96,7 @@ class Member:
 
     @property
     def incarnation(self) -> int:
-        """The number of this life of the rank. It grows when the member joins again."""
+        """The number that identifies this holder of the rank. It grows when the member joins again."""
         return self._joined.proc.incarnation
 
     @property

@@ -160,7 +160,7 @@ def progress(step: int) -> None:
 
 @contextlib.contextmanager
 def phase(name: str) -> Iterator[None]:
-    """Mark a `with` block as a phase, for which --hang-after can allow another time.
+    """Mark a `with` block as a phase, for which --hang-after can set a separate timeout.
 
     A preempted world is stopped when the phase "save" has ended without an exception.
     """
