@@ -24,7 +24,7 @@ func TestConfig_ReadsOrdinaryForms(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"[::1]:2", "b:7380"}, cfg.Servers)
 	_, err = New(Config{Servers: []string{"c:99999"}})
-	require.ErrorContains(t, err, "the port is no number")
+	require.ErrorContains(t, err, "the port is not a number")
 
 	dial := func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }
 	cfg, _, err = Config{Servers: []string{"n1", "/run/tunnel"}, Dial: dial}.withDefaults()

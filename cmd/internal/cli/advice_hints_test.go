@@ -114,7 +114,7 @@ func TestAdvice_NamesTheIDForATitle(t *testing.T) {
 	p.sbatch(t, "--wrap sleep -J hang")
 	id := p.sbatch(t, "--wrap sleep -J hang --array 0-1")
 	for _, line := range []string{"explain hang", "explain hang/0", "logs hang", "ps hang", "wait hang", "cancel hang", "again hang"} {
-		p.expect(t, line, 1, `--job-name hang, give its id `+id+`\n$`)
+		p.expect(t, line, 1, `--job-name hang, use its id `+id+`\n$`)
 	}
 	p.become(t, "dan")
 	p.expect(t, "cancel hang", 1, `there is no job hang\n$`)

@@ -108,7 +108,7 @@ func TestNumbers_OfRangesOfTasks(t *testing.T) {
 	p.must(t, "submit --export NONE --after 2_[1-2] -- sleep")
 	p.expect(t, "exec 2_[0] -- echo 2_[1-2]", 7, `beside wrap-2-0`)
 	p.expect(t, "world signal "+waiting+" TERM", 2, `name one, such as 2_1, or the whole array as 2`)
-	p.expect(t, "cancel 2_[3-1]", 2, `no range of tasks`)
+	p.expect(t, "cancel 2_[3-1]", 2, `not a range of tasks`)
 	p.expect(t, "cancel 2_[0-9999]", 2, `more than 2000 tasks`)
 	p.expect(t, "cancel 2_[1,3%1]", 0, `^Canceled task wrap-2-1.\nCanceled task wrap-2-3.\n$`)
 	p.expect(t, "wait 2_[1,3]", 1, `wrap-2-1.*wrap-2-3`)

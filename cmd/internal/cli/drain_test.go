@@ -43,5 +43,5 @@ func TestDrain_WarnsOfAHostThatIsLostWithoutAStop(t *testing.T) {
 	t.Cleanup(server.Stop)
 
 	p := &kindsPool{server: listener.Addr().String()}
-	p.expect(t, "drain a", 0, `host a is lost: if it is only cut off`)
+	p.expect(t, "drain a", 0, `host a is lost: if it is only disconnected`)
 }

@@ -37,7 +37,7 @@ func TestElastic_Flags(t *testing.T) {
 		create + "--procs 2:5 --procs-per-host 2 --restart all -- p": "--procs-per-host that divides 2 and 5",
 		create + "--procs 2 --grow-after 1m -- p":                    "needs a range",
 		create + "--procs 2:4 --grow-after 0s -- p":                  "above 0",
-		"run --nnodes 1:2 --restart all -- p":                        "--nnodes 1:2 needs --head",
+		"run --nnodes 1:2 --restart all -- p":                        "--nnodes 1:2 requires --head",
 		"run --nnodes 2:4 --head a -- p":                             "--nnodes 2:4 needs --restart all",
 	} {
 		code, _, errs := muster(t, strings.Fields(command)...)

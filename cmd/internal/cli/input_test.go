@@ -117,7 +117,7 @@ func TestInput_GivesTheSameWorld(t *testing.T) {
 	require.True(t, proto.Equal(clean, f.upserted), "%v\n%v", clean, f.upserted)
 	require.True(t, json.Valid([]byte(out)), out)
 	require.Equal(t, `muster: warning: --procs "010" is read as 10, not as the octal form of 8
-muster: warning: --hang-after "5 min, start=01:30:00" is read without the spaces around the names of phases
+muster: warning: --hang-after "5 min, start=01:30:00" is read without the spaces around the phase names
 muster: warning: --label "zones=x,y,a=1" is read as 2 labels; for a comma in a value, write \,
 muster: warning: --on "gpu = h100" is read as "gpu=h100"
 `, errs)

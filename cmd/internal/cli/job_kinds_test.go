@@ -146,7 +146,7 @@ var commandRows = []commandRow{
 	{"forward $arg 0:1", sharedJob, []cell{
 		{oneWorld, 1, `'muster ssh-proxy $world.0' shows why`},
 		listsWorlds,
-		{"waiting", goesOn, `the forward waits: task $name waits for its turn`},
+		{"waiting", goesOn, `waiting to forward: task $name waits for its turn`},
 	}},
 	{"queue $arg", sharedJob, []cell{{anyKind, 0, `^(No job|None of these jobs) waits`}}}, // see also "queue selects…" below
 	{"view --world $arg", sharedJob, []cell{

@@ -79,7 +79,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`\bwith entry \d+`), "with entry 1026"},
 	{regexp.MustCompile(`\bLog entries after \d+ \(\d+ in all\)`), "Log entries after 1024 (2 in all)"},
 	{regexp.MustCompile(` \(after \d+ attempts\)`), ""},                                 // depends on the server that was asked first
-	{regexp.MustCompile(`(?m)^note: the leader's log does not take entries: .*\n`), ""}, // a busy disk
+	{regexp.MustCompile(`(?m)^note: the leader cannot write to its log: .*\n`), ""}, // a busy disk
 	{regexp.MustCompile(`\bgo1\.\d+[a-z0-9.]*`), "go1.26"},
 	{regexp.MustCompile(`, commit [0-9a-f]{8}(\.dirty)?|  "commit": "[0-9a-f]{8}(\.dirty)?",\n`), ""}, // not every build has one
 	{regexp.MustCompile(`-dev\+[0-9a-f]{8}(\.dirty)?`), "-dev"},

@@ -62,7 +62,7 @@ class Arrival(unittest.TestCase):
         with warnings.catch_warnings(record=True) as notes:
             warnings.simplefilter("always")
             self.assertEqual(len(files) + len(odd) + 2 + 5, len(self.compare(top)))
-        left = [str(note.message).split("'")[1] for note in notes if "stays behind" in str(note.message)]
+        left = [str(note.message).split("'")[1] for note in notes if "is not uploaded" in str(note.message)]
         self.assertEqual(["pipe", "key", "key16"], left)
 
     @unittest.skipUnless(importlib.util.find_spec("pathspec"), "needs pathspec")

@@ -86,15 +86,15 @@ var stepLayouts = map[string]string{
 
 	"SLURM_NTASKS= SLURM_NTASKS_PER_NODE= -N1 -G1 --ntasks-per-gpu=2": "a:0[0] a:1[0]",
 
-	"-N1":                 `error: processors on each node: that needs 6, and the job has 4`,
-	"-n1 -c5":             `error: --cpus-per-task "5": processors on each node: that needs 5, and the job has 4`,
-	"-n1 --gres=gpu:3":    `error: --gres "gpu:3": GPUs on each node: that needs 3, and the job has 2`,
-	"-n1 --mem=2G":        `error: --mem "2G": memory on each node: that needs 2048M, and the job has 1000M`,
+	"-N1":                 `error: CPUs on each node: the job needs 6, and the job has 4`,
+	"-n1 -c5":             `error: --cpus-per-task "5": CPUs on each node: the job needs 5, and the job has 4`,
+	"-n1 --gres=gpu:3":    `error: --gres "gpu:3": GPUs on each node: the job needs 3, and the job has 2`,
+	"-n1 --mem=2G":        `error: --mem "2G": memory on each node: the job needs 2048M, and the job has 1000M`,
 	"-N4":                 `error: --nodes "4": Only allocated 3 nodes asked for 4`,
 	"-x a,b,c":            `error: Only allocated 0 nodes`,
 	"-w d":                `error: --nodelist "d": Requested node configuration is not available: the job has only a,b,c`,
 	"-O -n1000000":        `error: a node runs at most 512 tasks`,
-	"-m plane=2":          `error: block or as cyclic`,
+	"-m plane=2":          `error: block and cyclic`,
 	"--gpu-bind=single:0": `error: give a number from 1`,
 }
 

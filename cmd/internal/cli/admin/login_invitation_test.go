@@ -41,7 +41,7 @@ func TestInvitation_ErrorsNameTheFileAndShowNoCredential(t *testing.T) {
 	}
 	missing := filepath.Join(t.TempDir(), strings.Repeat("a1", 20), "ann.invitation")
 	require.ErrorContains(t, read(missing), missing+`": no such file`)
-	require.ErrorContains(t, read("doc.go"), "doc.go: this is no token or invitation")
+	require.ErrorContains(t, read("doc.go"), "doc.go: this is not a Muster token or invitation")
 	require.ErrorContains(t, read("../testdata"), "testdata: is a directory")
 	require.ErrorContains(t, read("-"), "the standard input: it is empty")
 	require.ErrorIs(t, read("/dev/zero"), smallfile.ErrTooLarge)

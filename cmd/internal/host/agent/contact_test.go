@@ -41,7 +41,7 @@ func TestContactLog_OnceThenRarely(t *testing.T) {
 		require.Empty(t, during(time.Hour, false, nil, unknown))
 		requireOne(during(firstReminder, true, nil), "[WARN]", "no leader answers")
 		requireOne(during(firstReminder, true, unknown), "[ERROR]", "does not know this host", "no such token", "--login")
-		requireOne(during(time.Second, true, foreign), "not those of this host's cluster", "speaks no TLS")
+		requireOne(during(time.Second, true, foreign), "not those of this host's cluster", "does not use TLS")
 		require.Len(t, during(time.Hour, true, unknown, foreign), 6)
 		during(time.Hour, true, unknown)
 		require.Len(t, during(24*time.Hour, true, unknown), 24)

@@ -303,7 +303,7 @@ func TestReader(t *testing.T) {
 		p := s.open(s.url("#/w/train/3"))
 		p.refusals.Store(true)
 		p.enterToken("guessed")
-		p.see(".login [role=alert]", "no token")
+		p.see(".login [role=alert]", "not a Muster token")
 		p.enterToken(s.muster("access add ann --role reader"))
 		p.see("h1", "Save your token")
 		token := eval[string](p, `document.querySelector(".copy").textContent`)

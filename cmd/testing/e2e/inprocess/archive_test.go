@@ -123,7 +123,7 @@ func TestArchive_RemovalWaitsForCopies(t *testing.T) {
 		f.submit(t, cl, "w")
 		added := c.addServer("n4")
 		_, err := cl.Cluster().RemoveNode(Within(t, 30*time.Second), c.removal(leaving, "n4"))
-		require.ErrorContains(t, err, "do not have all uploads yet: 1 would lack a majority")
+		require.ErrorContains(t, err, "do not have all uploads yet: 1 would not be on a majority")
 		require.Len(t, leader.Node.Members(), 4)
 		require.Contains(t, alarmsOf(added), "node n4 lacks 1 of the uploads: the disk of server n4 cannot take")
 

@@ -98,7 +98,7 @@ var attacks = map[string]attack{
 	},
 	"04 impersonate a server": unprepared(func(s *scene) {
 		victim := client.Config{Token: tlsconf.NewToken(tlsconf.KindIdentity, tlsconf.NewSecret().Fingerprint()).Text()}
-		require.ErrorContains(s.t, call(s.t, s.ConnAs(victim, s.target), stopOurs), "an interceptor may answer there")
+		require.ErrorContains(s.t, call(s.t, s.ConnAs(victim, s.target), stopOurs), "the connection may have been intercepted")
 	}),
 	"05 hold mute connections": unprepared(func(s *scene) {
 		for range 1100 {

@@ -16,11 +16,11 @@ import (
 // malformedCalls are refused before they reach the log.
 func malformedCalls() []badCall {
 	calls := []badCall{
-		malformed("upsert without meta", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Meta = nil }), "meta.id", "0 bytes: draw 16"),
-		malformed("upsert with a short id", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Meta.Id = q.Meta.Id[:15] }), "meta.id", "15 bytes: draw 16"),
+		malformed("upsert without meta", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Meta = nil }), "meta.id", "0 bytes: generate 16"),
+		malformed("upsert with a short id", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Meta.Id = q.Meta.Id[:15] }), "meta.id", "15 bytes: generate 16"),
 		malformed("upsert without spec", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec = nil }), "spec.world", "1 to 63 runes"),
 		malformed("no shape", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Shape = nil }), "spec.shape", "missing"),
-		malformed("open and dimensions", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Shape.Open = true }), "spec.shape", "exclude"),
+		malformed("open and dimensions", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Shape.Open = true }), "spec.shape", "mutually exclusive"),
 		malformed("a zero dimension", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Shape.Dims = []uint32{2, 0} }), "spec.shape", "at least 1"),
 		malformed("over 2^24 procs", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Shape.Dims = []uint32{1 << 12, 1<<12 + 1} }), "spec.shape", "16777216"),
 		malformed("so many that they overflow", upsertCall(func(q *musterv1.UpsertWorldRequest) {
@@ -59,7 +59,7 @@ func malformedCalls() []badCall {
 
 		malformed("stop without meta", stopCall(func(q *musterv1.StopRequest) { q.Meta = nil }), "meta.id", "16"),
 		malformed("stop nothing", stopCall(func(q *musterv1.StopRequest) { q.Worlds = nil }), "worlds", "empty"),
-		malformed("stop worlds and everything", stopCall(func(q *musterv1.StopRequest) { q.Everything = true }), "worlds", "exclude"),
+		malformed("stop worlds and everything", stopCall(func(q *musterv1.StopRequest) { q.Everything = true }), "worlds", "mutually exclusive"),
 		malformed("stop 1,001 worlds", stopCall(func(q *musterv1.StopRequest) { q.Worlds = strings.Split(strings.Repeat("w,", 1000)+"w", ",") }), "worlds", "at most 1000"),
 		// The answer, with every name in it, is a record of the state: one too large would be in no
 		// snapshot.
@@ -74,8 +74,8 @@ func malformedCalls() []badCall {
 		malformed("an invented page token", viewCall(&musterv1.ViewRequest{PageToken: "next"}), "page_token", "next_page_token"),
 		malformed("a page token that is too long", viewCall(&musterv1.ViewRequest{PageToken: strings.Repeat("t", 100<<10)}), "page_token", "next_page_token"),
 
-		malformed("join without nonce", joinCall(func(q *musterv1.JoinRequest) { q.Nonce = nil }), "nonce", "0 bytes: draw 16"),
-		malformed("a long nonce", joinCall(func(q *musterv1.JoinRequest) { q.Nonce = make([]byte, 17) }), "nonce", "17 bytes: draw 16"),
+		malformed("join without nonce", joinCall(func(q *musterv1.JoinRequest) { q.Nonce = nil }), "nonce", "0 bytes: generate 16"),
+		malformed("a long nonce", joinCall(func(q *musterv1.JoinRequest) { q.Nonce = make([]byte, 17) }), "nonce", "17 bytes: generate 16"),
 		malformed("an unknown role", joinCall(func(q *musterv1.JoinRequest) { q.Role = 3 }), "role", "3"),
 		malformed("an unknown mode", joinCall(func(q *musterv1.JoinRequest) { q.Mode = -1 }), "mode", "-1"),
 		malformed("no key", joinCall(func(q *musterv1.JoinRequest) { q.Key = "" }), "key", "empty"),

@@ -124,7 +124,7 @@ func badSessions(me *musterv1.ProcRef) []badCall {
 		malformed("a confirmation first", saying(&musterv1.SessionRequest{
 			Body: &musterv1.SessionRequest_Confirm{Confirm: &musterv1.Confirm{Proc: me}},
 		}), "hello", "first message"),
-		malformed("nothing", saying(&musterv1.SessionRequest{}), "body", "nothing that this version knows"),
+		malformed("nothing", saying(&musterv1.SessionRequest{}), "body", "no field that this version recognizes"),
 		malformed("a hello of nobody", saying(helloOf(&musterv1.ProcRef{World: "9lives", Incarnation: 1})), "hello.members.proc.world", "begins with '9'"),
 		malformed("a hello with rank 2^24", saying(helloOf(&musterv1.ProcRef{World: "old", Rank: 1 << 24, Incarnation: 1})), "hello.members.proc.rank", "below 16777216"),
 		malformed("a hello without incarnation", saying(helloOf(&musterv1.ProcRef{World: "old"})), "hello.members.proc.incarnation", "missing"),

@@ -70,20 +70,20 @@ func malformedExecs() []badCall {
 	}
 	type execStart = musterv1.ExecStart
 	return []badCall{
-		malformed("an empty exec", execCall(&musterv1.ExecRequest{}), "body", "nothing that this version knows"),
+		malformed("an empty exec", execCall(&musterv1.ExecRequest{}), "body", "no field that this version recognizes"),
 		malformed("input before the start", execCall(execInput(1)), "start", "first message"),
 		malformed("exec in no world", start(func(q *execStart) { q.World = "" }), "start.world", "1 to 63 runes"),
 		malformed("exec in rank 2^24", start(func(q *execStart) { q.Rank = 1 << 24 }), "start.rank", "below 16777216"),
 		malformed("exec of nothing", start(func(q *execStart) { q.Command = nil }), "start.command", "is empty"),
 		malformed("exec of an empty name", start(func(q *execStart) { q.Command[0] = nil }), "start.command", "is empty"),
-		malformed("exec of a byte 0", start(func(q *execStart) { q.Command[0][1] = 0 }), "start.command", "byte 0"),
+		malformed("exec of a byte 0", start(func(q *execStart) { q.Command[0][1] = 0 }), "start.command", "NUL byte"),
 		malformed("exec of a megabyte", start(func(q *execStart) { q.Command[0] = []byte(strings.Repeat("p", 1<<20)) }),
 			"start", "at most 65536"),
 		malformed("129 execs at a time", start(func(q *execStart) { q.All, q.Parallel = true, 129 }), "start.parallel", "at most 128"),
 		malformed("a terminal for all ranks", start(func(q *execStart) { q.All, q.Terminal = true, &musterv1.ExecTerminal{} }),
-			"start.all", "excludes"),
-		malformed("SSH with a command", start(func(q *execStart) { q.Ssh = true }), "start.ssh", "excludes"),
-		malformed("a launch in all ranks", start(func(q *execStart) { q.All, q.Launch = true, "1" }), "start.launch", "excludes"),
+			"start.all", "cannot be combined"),
+		malformed("SSH with a command", start(func(q *execStart) { q.Ssh = true }), "start.ssh", "cannot be combined"),
+		malformed("a launch in all ranks", start(func(q *execStart) { q.All, q.Launch = true, "1" }), "start.launch", "cannot be combined"),
 		malformed("a long launch", start(func(q *execStart) { q.Launch = strings.Repeat("1", 257) }), "start.launch", "256"),
 		malformed("a huge terminal", start(func(q *execStart) { q.Terminal = &musterv1.ExecTerminal{Size: &musterv1.WindowSize{Rows: 1 << 16}} }),
 			"start.terminal.size.rows", "at most 65535"),
@@ -102,9 +102,9 @@ func TestExec_EndsACallerThatBreaksTheRules(t *testing.T) {
 		}
 		for _, bad := range []badCall{
 			malformed("no message", execCall(), "start", "none has arrived"),
-			malformed("two starts", execCall(sleep, sleep), "start", "no other one"),
+			malformed("two starts", execCall(sleep, sleep), "start", "only once"),
 			malformed("a large frame", execCall(sleep, execInput(16<<10+1)), "input.stdin", "at most 16384"),
-			malformed("input for all ranks", execCall(all, execInput(1)), "input", "get none"),
+			malformed("input for all ranks", execCall(all, execInput(1)), "input", "does not accept input"),
 			malformed("a credit without a frame", execCall(sleep, credit), "credit", "without a frame"),
 			malformed("a frame without credit", execCall(inputs(9)...), "credit", "without credit"),
 			malformed("many of them", execCall(inputs(1000)...), "credit", "without credit"),

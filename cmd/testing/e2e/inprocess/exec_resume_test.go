@@ -147,7 +147,7 @@ func TestResume_CommandsWithoutACallerCount(t *testing.T) {
 		c.ReplaceLeader()
 		time.Sleep(5 * time.Second)
 		_, err := c.ClientAs(ann, "desk").Cluster().Exec(Soon(t), execOf("w", 0, "ls"))
-		require.ErrorContains(t, err, "you run 128 commands already")
+		require.ErrorContains(t, err, "you are running 128 commands")
 		mend()
 		time.Sleep(time.Minute)
 		require.EqualValues(t, 128, a.running.Load(), "they resume at the limit")

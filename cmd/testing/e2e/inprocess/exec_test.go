@@ -185,7 +185,7 @@ func TestExec_HasLimitsForCallersAndHosts(t *testing.T) {
 			last = startExec(t, cl, all)
 		}
 		_, err := cl.Cluster().Exec(Soon(t), execOf("w", 0, "ls"))
-		require.ErrorContains(t, err, "you run 128 commands already")
+		require.ErrorContains(t, err, "you are running 128 commands")
 		a.awaitRunning(c, 128)
 
 		ann := c.ClientAs(c.Identity("ann", Operator, ""), "ann")

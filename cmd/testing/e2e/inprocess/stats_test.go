@@ -65,7 +65,7 @@ func TestStatsAndDump_OfAThousandRanks(t *testing.T) {
 		c.LiveGang(t, cl, "w", ranks, ranks/hosts, nil)
 
 		stats := requireStats(t, cl)
-		require.Equal(t, []string{"ranks from 1024 on are omitted: name a rank to see it"}, stats.Notes)
+		require.Equal(t, []string{"ranks from 1024 on are omitted: specify a rank to see it"}, stats.Notes)
 		require.EqualValues(t, 1024, stats.Ranks)
 		steps := stats.Curves[0]
 		require.Equal(t, []float64{7, 10, 10}, []float64{steps.Low[0], steps.Median[0], steps.High[0]})

@@ -75,7 +75,7 @@ func TestTimeLimit_OnlyAdministratorsDelayAReservation(t *testing.T) {
 			}
 		}
 		c.ReplaceLeader()
-		require.ErrorContains(t, set(ann, request(3*time.Hour)), "its room is reserved for a job that waits")
+		require.ErrorContains(t, set(ann, request(3*time.Hour)), "its resources are reserved for a waiting job")
 		requireStartsIn(2 * time.Hour)
 
 		require.NoError(t, set(ann, request(time.Hour)))

@@ -36,7 +36,7 @@ func TestWeb_RequestsAsOtherClientsWriteThem(t *testing.T) {
 
 		b.login(204, ann.Token)
 		for _, body := range []string{"{", "[]", `{"stale": yes}`, `{"stale": "yes"}`, `{"worlds": "w"}`, "{\"worlds\": [\"caf\xe9\"]}", "{}{}"} {
-			require.Contains(t, b.post(400, viewPath, body), `"code":"invalid_argument","message":"the body is no ViewRequest`)
+			require.Contains(t, b.post(400, viewPath, body), `"code":"invalid_argument","message":"the body is not a valid ViewRequest`)
 		}
 		b.post(400, watchPath, "\x00\x00\x00\x00\x01{", "Content-Type", streamType)
 		b.post(400, watchPath, "\x01\x00\x00\x00\x02{}", "Content-Type", streamType)

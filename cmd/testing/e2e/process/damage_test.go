@@ -87,7 +87,7 @@ func TestRunbook_InDoubt(t *testing.T) {
 	require.Contains(t, errs, "held by another process")
 
 	require.Zero(t, n2.Stop())
-	require.Contains(t, c.succeeds("server", "accept-loss", "--data-dir", n2.Dir), "will vote by the log that it has")
+	require.Contains(t, c.succeeds("server", "accept-loss", "--data-dir", n2.Dir), "will vote based on its current log")
 	n2.Start()
 	c.succeeds("world", "get", "precious", "--timeout", "1m")
 }

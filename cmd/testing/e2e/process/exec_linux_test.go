@@ -171,7 +171,7 @@ func TestExec(t *testing.T) {
 	})
 	t.Run("runs beside all ranks", func(t *testing.T) {
 		e := startExec(t, c, nil, "w", "--all", "--parallel", "1", "--", "sh", "-c", `cat; echo out; echo err >&2; exit $((RANK * 5))`)
-		e.ends(5, `^\[0\] err\n\[1\] err\nmuster: .*failed beside 1 of 2 ranks\n  rank 1: exit code 5\n$`)
+		e.ends(5, `^\[0\] err\n\[1\] err\nmuster: .*failed on 1 of 2 ranks\n  rank 1: exit code 5\n$`)
 		require.Equal(t, "[0] out\n[1] out\n", e.out.String())
 	})
 	t.Run("has a terminal that follows the window", func(t *testing.T) {

@@ -48,7 +48,7 @@ func (c *Cluster) forwardsTo(forward *Program, host string) string {
 // forwardWaits waits until the last line of a forward says that it has no rank.
 func (c *Cluster) forwardWaits(forward *Program) {
 	c.t.Helper()
-	line := regexp.MustCompile(`muster: the forward waits: .*\n$`)
+	line := regexp.MustCompile(`muster: waiting to forward: .*\n$`)
 	c.Eventually("a forward that waits", func() bool { return line.MatchString(forward.Log()) })
 }
 
@@ -61,14 +61,14 @@ func TestForward(t *testing.T) {
 	}
 	c.create(t, "w", 2, "exec sleep 1000", "--restart", "all")
 	for _, bad := range []string{"0", "65536", "http", "1:", "1:2:3"} {
-		c.refuses("is no port", "forward", "w", bad)
+		c.refuses("is not a valid port", "forward", "w", bad)
 	}
 	c.refuses("address already in use; give another as LOCAL:"+port, "forward", "w", port)
 	c.refuses("there is no", "forward", "none", "0:"+port)
 	c.refuses("has no rank 2", "forward", "w/2", "0:"+port)
 
 	forward := Start(t, "forward", "forward", "--servers", c.Addresses(), "w/1", "0:"+port)
-	prints(forward, "the forward waits: job w has no hosts now; see 'muster explain w'")
+	prints(forward, "waiting to forward: job w has no hosts now; see 'muster explain w'")
 	startHost(t, c, "a")
 	address := c.forwardsTo(forward, "a")
 	idle, err := net.Dial("tcp", address)

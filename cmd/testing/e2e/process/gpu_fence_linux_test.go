@@ -80,7 +80,7 @@ func TestFence_IsRefusedWhereItCannotWork(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
-	for text, flag := range map[string]string{"needs control groups": "--cgroups=off", "cannot fence the GPUs": "--devices=unknown"} {
+	for text, flag := range map[string]string{"requires cgroups": "--cgroups=off", "cannot fence the GPUs": "--devices=unknown"} {
 		code, _, errs := c.Muster("host", "--state-dir", t.TempDir(), "--fence-gpus", flag)
 		require.NotZero(t, code)
 		require.Contains(t, errs, text)

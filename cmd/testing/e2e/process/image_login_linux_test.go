@@ -31,7 +31,7 @@ func TestImage_AgainTakesThePresentLogin(t *testing.T) {
 	for job, way := range map[string]struct{ flags, again, says string }{
 		"plain":   {"", "again", "may expire within hours"},
 		"private": {"--private", "world run-again", "may expire within hours"},
-		"array":   {"--array 0-1 --export ALL,CUDA_HOME=/cuda", "job retry", "--export CUDA_HOME yields to the image"},
+		"array":   {"--array 0-1 --export ALL,CUDA_HOME=/cuda", "job retry", "--export CUDA_HOME may be overridden by the image"},
 		"roles":   {"-f job.yaml", "again", "the login has only expired"},
 	} {
 		content := imagetest.Busybox(t, job)

@@ -86,7 +86,7 @@ func TestImage_WaysToStart(t *testing.T) {
 		runNode(t, "split")
 		c.in(t).shows("Image digest", "world", "get", "split")
 		registry.Push(t, "lab/train:1", imagetest.Busybox(t, "second"))
-		runNode(t, "split").ends(1, "its tag has moved; give --image "+image+"@sha256:")
+		runNode(t, "split").ends(1, "its tag now points to a different image; pass --image "+image+"@sha256:")
 
 		for _, job := range []string{"single", "roles"} {
 			me.must(t, "again", job)

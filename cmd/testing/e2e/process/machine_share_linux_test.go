@@ -127,6 +127,6 @@ func TestLab_DefaultsMaintenanceAndReports(t *testing.T) {
 
 	require.Contains(t, admin.sh("muster access add bob --role user --team vison 2>&1"), "team vison is new")
 	require.NotContains(t, admin.sh("muster access add cat --role user --team vision 2>&1"), "is new")
-	require.Contains(t, admin.sh("! muster submit --mail-type END -- true 2>&1"), "this cluster sends no mail")
+	require.Contains(t, admin.sh("! muster submit --mail-type END -- true 2>&1"), "this cluster does not send email")
 	require.Regexp(t, `^Submitted batch job \d+$`, admin.sh("sbatch --mail-type END --wrap true 2>&1"))
 }

@@ -114,7 +114,7 @@ func TestMail(t *testing.T) {
 		u := ann(t)
 		code, _, errs := u.try("muster submit --mail-type END --mail-user x@example.org.evil.test -- true")
 		require.NotZero(t, code)
-		require.Contains(t, errs, "give --mail-user an address at example.org or cs.example.org")
+		require.Contains(t, errs, "set --mail-user to an address at example.org or cs.example.org")
 		require.Contains(t, u.sh("sbatch --mail-type END --mail-user x@evil.test --wrap true 2>&1"), "the job sends no mail")
 	})
 	t.Run("a refused address does not stop the others", func(t *testing.T) {

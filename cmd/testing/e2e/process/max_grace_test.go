@@ -32,7 +32,7 @@ func TestMaxGrace_CutsOnlyWorldsOfThePool(t *testing.T) {
 	startInstalledAgent(t, c, Binary(t), "a")
 	code, _, errs := c.Muster("submit", "--name", "hog", "--grace", "24h", "--", "sh", "-c", ignoresStops)
 	require.Zero(t, code, errs)
-	require.Contains(t, errs, "--grace 24h0m0s is cut to the cluster's max-grace of 15m0s")
+	require.Contains(t, errs, "--grace 24h0m0s is capped at the cluster's max-grace of 15m0s")
 	own := Start(t, "own", "run", "--servers", c.Addresses(), "--world", "own", "--grace", "24h", "--log-dir", t.TempDir(),
 		"--", "sh", "-c", ignoresStops)
 	c.overrun("hog")

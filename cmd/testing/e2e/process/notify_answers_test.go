@@ -41,7 +41,7 @@ func TestRun_NotifyUndelivered(t *testing.T) {
 	}))
 	defer receiver.Close()
 	secret := tlsconf.NewSecret().Text()
-	require.Regexp(t, `last events \(\d+\) were not delivered to --notify, and are lost: the receiver answered 429 .* asks to wait 50m`,
+	require.Regexp(t, `last events \(\d+\) could not be delivered to --notify and are lost: the receiver answered 429 .* asks to wait 50m`,
 		runNotifying(t, secret, receiver.URL))
 	require.EqualValues(t, 1, posts.Load())
 	require.Regexp(t, `has missed \d+ of the job's events: the receiver answered 400`, runNotifying(t, secret, receiver.URL+"/refuses"))

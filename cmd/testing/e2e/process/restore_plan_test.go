@@ -145,7 +145,7 @@ func TestRestorePlan_AgreesWithWhatHappens(t *testing.T) {
 
 	plan, effects := c.plan(t, file)
 	text := c.must("state", "restore", file, "--plan")
-	require.Regexp(t, `(?m)^completed-all +Completed +runs again +0 +it has ended since the save; all ranks will run again$`, text)
+	require.Regexp(t, `(?m)^completed-all +Completed +runs again +0 +it has ended since the backup; all ranks will run again$`, text)
 	require.Contains(t, text, "This ends 11 running programs.")
 	require.Equal(t, restorePlan{Worlds: plan.Worlds, EndedPrograms: 11, EndedProcs: 4, Unknown: []string{}}, plan)
 	before := map[string][]int{}
@@ -271,12 +271,12 @@ func TestRestorePlan_OnAnEmptyCluster(t *testing.T) {
 	plan, effects := c.plan(t, file)
 	for name, detail := range map[string]string{
 		"runs": "it continues if its processes still run", "fails": "otherwise it will be shown as Failed",
-		"again": "otherwise all ranks will run again", "waits": "run again if it has run since the save",
+		"again": "otherwise all ranks will run again", "waits": "even if it has already run since then",
 	} {
 		require.Equal(t, "unknown", effects[name].Outcome, name)
 		require.Contains(t, effects[name].Detail, detail)
 	}
-	require.Contains(t, plan.Unknown[0], "started after the save will be ended")
+	require.Contains(t, plan.Unknown[0], "started after the backup will be stopped")
 	require.Contains(t, c.must("state", "restore", file, "--plan"), plan.Unknown[0])
 	c.must("state", "restore", file, "--yes")
 	fails.await("Failed", 2)

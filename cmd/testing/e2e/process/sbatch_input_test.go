@@ -33,10 +33,10 @@ func TestSbatch_BadInput(t *testing.T) {
 			"--nodelist=gpu[1-1000000000]":  "--nodelist",
 			"--array=0-1000000000":          "--array",
 			"--ntasks=1000000000":           "--ntasks.*give a number from 1 to",
-			"--ntasks-per-node=17":          "processors on each node: that needs 17, .* 16",
-			"--gres=gpu:5":                  "GPUs on each node: that needs 5, .* 4",
+			"--ntasks-per-node=17":          "CPUs on each node: the job needs 17, .* 16",
+			"--gres=gpu:5":                  "GPUs on each node: the job needs 5, .* 4",
 			"--gpus=9":                      "--gpus.*needs",
-			"--mem=5G":                      "memory on each node: that needs 5120M, .* 4000M",
+			"--mem=5G":                      "memory on each node: the job needs 5120M, .* 4000M",
 			"--nodelist=127.0.0.[2-3] -N 2": `no host "127.0.0.3"`,
 		} {
 			u.write("job.sh", "#!/bin/sh\n#SBATCH --time=5\n#SBATCH "+directive+"\ntrue\n")
@@ -69,9 +69,9 @@ func TestSbatch_BadInput(t *testing.T) {
 		u := p.user(t)
 		causes := map[string]string{
 			"-N3":                     "Only allocated 2 nodes asked for 3",
-			"-n3":                     "processors on each node: that needs 2, and the job has 1",
+			"-n3":                     "CPUs on each node: the job needs 2, and the job has 1",
 			"-n1000000000":            "give a number from 1 to",
-			"--gres=gpu:2":            "GPUs on each node: that needs 2, and the job has 1",
+			"--gres=gpu:2":            "GPUs on each node: the job needs 2, and the job has 1",
 			"--nodelist=n[1-9999999]": "host list",
 		}
 		script := onTwoNodes + "#SBATCH --gres=gpu:1\n"

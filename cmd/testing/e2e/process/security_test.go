@@ -142,7 +142,7 @@ func TestSecret_LostOnAllNodes(t *testing.T) {
 		require.NoError(t, tlsconf.WritePrivate(filepath.Join(s.Dir, "secret"), next))
 		s.Start()
 		require.Equal(t, 1, s.Ended())
-		require.Contains(t, s.Log(), "give --new-secret")
+		require.Contains(t, s.Log(), "pass --new-secret")
 		s.Flags = append(slices.Clone(s.Flags), "--new-secret")
 		s.Start()
 	}

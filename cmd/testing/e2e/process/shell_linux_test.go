@@ -45,7 +45,7 @@ func TestShell(t *testing.T) {
 	c.joined(closed)
 	t.Run("refuses bad input", func(t *testing.T) {
 		startShell(t, c, me).ends(1, "^muster: .*--no-exec.*\n$")
-		startExec(t, c, func(cmd *exec.Cmd) { cmd.Args[1] = "shell" }).ends(2, "^muster: .*no terminal; .*\n$")
+		startExec(t, c, func(cmd *exec.Cmd) { cmd.Args[1] = "shell" }).ends(2, "^muster: .*not a terminal; .*\n$")
 		startShell(t, c, me, "--array", "1-3").ends(2, "--array does not apply")
 		startShell(t, c, me, "--procs", "1:2").ends(2, "give one number")
 		startShell(t, c, me, "train").ends(2, "takes no arguments")

@@ -304,10 +304,10 @@ func TestSSH(t *testing.T) {
 		l.refused(t, "w.muster", "there is no job w")
 		l.refused(t, "W.2.muster", "has no rank 2")
 		l.refused(t, "W.x.muster", "give JOB.muster or JOB.RANK.muster")
-		l.refused(t, "'conf*.muster'", `"conf\*.muster" names no job`)
+		l.refused(t, "'conf*.muster'", `"conf\*.muster" does not name a job`)
 		for _, name := range []string{"a;touch run;", "$(touch run)", "`touch run`", "a'$(touch run)'"} {
 			l.start(t, `ssh "$0.muster" true`, func(cmd *exec.Cmd) { cmd.Args = append(cmd.Args, name) }).ends(255, "")
-			c.refuses("names no job", "ssh-proxy", name+".muster")
+			c.refuses("does not name a job", "ssh-proxy", name+".muster")
 		}
 		require.NoFileExists(t, filepath.Join(l.dir, "run"))
 	})

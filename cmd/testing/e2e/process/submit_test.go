@@ -70,7 +70,7 @@ func TestSubmit(t *testing.T) {
 		name = strings.TrimSpace(name)
 		c.wait(t, 0, name, "completed")
 		require.Equal(t, "/0.1/even", c.must("logs", name+"/0"))
-		require.Regexp(t, `Environment: +that of its submitter`, c.must("world", "get", name))
+		require.Regexp(t, `Environment: +the submitter's`, c.must("world", "get", name))
 		require.NotContains(t, c.must("world", "get", name, "-o", "json"), "LR=")
 	})
 
@@ -137,7 +137,7 @@ func TestSubmit_SendsNoEnvironmentToAnOpenCluster(t *testing.T) {
 	c := OneServer(t, "--insecure")
 	s := shell{t, c.Addresses(), t.TempDir(), []string{"MUSTER_INSECURE=1"}}
 	name, errs := s.exits(0, "submit", "--", "true")
-	require.Contains(t, errs, "warning: your environment stays behind")
+	require.Contains(t, errs, "warning: your environment is not passed to the job")
 	out, _ := s.exits(0, "world", "get", strings.TrimSpace(name))
 	require.NotContains(t, out, "\nEnvironment:")
 	_, errs = s.exits(1, "submit", "--export", "ALL", "--", "true")

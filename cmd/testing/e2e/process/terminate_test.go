@@ -85,7 +85,7 @@ func TestTransferLeader_BesideAFrozenServer(t *testing.T) {
 
 	code, _, errs := leader.Muster("cluster", "transfer-leader", frozen.Name)
 	require.NotZero(t, code)
-	require.Contains(t, errs, "node "+leader.Name+" continues to lead")
+	require.Contains(t, errs, "node "+leader.Name+" is still the leader")
 	require.Contains(t, errs, "node "+frozen.Name+" does not answer")
 	code, out, errs := leader.Muster("cluster", "transfer-leader")
 	require.Zero(t, code, errs)
