@@ -39,4 +39,5 @@ contents:
   - {src: release/THIRD_PARTY_NOTICES, dst: /usr/share/muster/THIRD_PARTY_NOTICES}
   - {src: release/README.md, dst: /usr/share/muster/README.md}
   - {src: release/deploy, dst: /usr/share/muster/deploy, type: tree}
+  - {src: release/.github, dst: /usr/share/muster/.github, type: tree}
   - {src: release/proto, dst: /usr/share/muster/proto, type: tree}

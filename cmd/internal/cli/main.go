@@ -73,6 +73,9 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 		fmt.Fprintf(errs, "%sSee '%s --help'.\n", hints, cmd.CommandPath())
 	case base.ExitNoAnswer:
 		fmt.Fprintln(errs, c.NoAnswerHint())
+		if cmd.CommandPath() == "muster run" && c.Servers != "" && !cmd.Flags().Changed("servers") {
+			fmt.Fprintln(errs, "To run the job without that cluster, unset MUSTER_SERVERS.")
+		}
 	}
 	return code
 }

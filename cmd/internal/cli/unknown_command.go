@@ -30,11 +30,20 @@ func missingSlurmCommand(cmd *cobra.Command) error {
 	return base.WithCode(base.ExitUsage, fmt.Errorf("there is no %s as in Slurm; the nearest command is 'muster %s'", word, nearest))
 }
 
+// synonyms maps the command names of other tools to the Muster command for the same purpose.
+var synonyms = map[string]string{
+	"snapshot": "state save", "backup": "state save", "doctor": "status", "kill": "cancel", "nodes": "hosts", "describe": "explain",
+	"init": "setup", "top": "ps",
+}
+
 // commandHint names the command that was probably meant, if cmd was given an unknown one.
 func commandHint(cmd *cobra.Command) string {
 	word := unknownCommand(cmd)
 	if word == "" {
 		return ""
+	}
+	if synonym := synonyms[word]; synonym != "" && !cmd.HasParent() {
+		return fmt.Sprintf("The nearest command is 'muster %s'.\n", synonym)
 	}
 	var names, deeper []string
 	for _, child := range availableCommands(cmd) {
@@ -48,7 +57,11 @@ func commandHint(cmd *cobra.Command) string {
 	if len(deeper) > 0 {
 		return "Did you mean " + strings.Join(deeper, " or ") + "?\n"
 	}
-	return fmt.Sprintf("The nearest command is '%s %s'.\n", cmd.CommandPath(), parse.Nearest(word, names))
+	nearest := parse.Nearest(word, names)
+	if !parse.IsTypo(word, nearest) {
+		return ""
+	}
+	return fmt.Sprintf("The nearest command is '%s %s'.\n", cmd.CommandPath(), nearest)
 }
 
 // availableCommands returns the commands directly below cmd that its help lists.

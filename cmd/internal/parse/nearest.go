@@ -11,6 +11,14 @@ func Nearest(word string, known []string) string {
 	return slices.MinFunc(known, func(a, b string) int { return editDistance(word, a) - editDistance(word, b) })
 }
 
+// IsTypo reports whether word is close enough to known that a user may have meant it.
+func IsTypo(word, known string) bool {
+	word = strings.ToLower(word[:min(len(word), 64)])
+	const lettersPerMistake = 3
+	isAbbreviation := strings.HasPrefix(known, word)
+	return isAbbreviation || editDistance(word, known) <= max(1, len(word)/lettersPerMistake)
+}
+
 // editDistance counts the bytes to insert, delete, replace or swap with a neighbour.
 func editDistance(a, b string) int {
 	// d[i][j] is the distance between a[:i] and b[:j].

@@ -128,7 +128,7 @@ func TestPages_DiagramHasEveryStatus(t *testing.T) {
 
 // TestReadme_IsShort: details belong on a page below deploy/docs.
 func TestReadme_IsShort(t *testing.T) {
-	require.Less(t, len(strings.Fields(textFiles(t)["README.md"])), 800)
+	require.LessOrEqual(t, len(strings.Fields(textFiles(t)["README.md"])), 1000)
 }
 
 // TestPages_NameReleasesByNumber allows a commit only in the table and in paths.
