@@ -97,8 +97,9 @@ help: ## list the targets
 		} \
 		END { for (group = 1; group <= groups; group++) printf "%s:\n%s\n", title[group], lines[group] }' - $(MAKEFILE_LIST)
 
+# In a checkout, the binary names its commit even if GOFLAGS turns that off for other projects.
 build: keeper ## build the static binary ./muster
-	go build -ldflags "-s -w" -o muster ./cmd/muster
+	go build $(if $(BUILT_FROM),-buildvcs=true) -ldflags "-s -w" -o muster ./cmd/muster
 
 # Not every shell expands the ~ of PREFIX=~/.local.
 INSTALLED = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))

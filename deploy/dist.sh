@@ -48,7 +48,7 @@ for platform; do
 		go build -tags alone -trimpath -ldflags "-s -w" -o "$work/keeper" ./cmd/keeper
 		parts+=(deploy/systemd deploy/examples)
 	fi
-	go build -overlay "$work/overlay.json" -trimpath -ldflags "-s -w -X main.version=$version" -o "$dir/muster" ./cmd/muster
+	go build -buildvcs=true -overlay "$work/overlay.json" -trimpath -ldflags "-s -w -X main.version=$version" -o "$dir/muster" ./cmd/muster
 	# Only tracked files, since credentials may lie beside them.
 	git ls-files -z "${parts[@]}" | xargs -0 cp --parents -t "$dir"
 	deploy/notices.sh >"$dir/THIRD_PARTY_NOTICES"

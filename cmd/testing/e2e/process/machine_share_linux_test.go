@@ -10,21 +10,26 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/imagetest"
 	"muster/cmd/testing/need"
 )
 
 // allowedCPUs is a command that prints the CPUs on which it may run.
 const allowedCPUs = `awk "/^Cpus_allowed_list/ {print \$2}" /proc/self/status`
 
+func needFreeCPUs(t *testing.T) {
+	if quota, _ := os.ReadFile("/sys/fs/cgroup/cpu.max"); runtime.NumCPU() < 2 || regexp.MustCompile(`^\d`).Match(quota) {
+		t.Skip("run it with two CPUs or more, and without a quota")
+	}
+}
+
 // TestPinning is not parallel, since the agents of other tests would take the CPUs of this machine.
 func TestPinning(t *testing.T) {
 	need.RealTime(t)
 	needPython(t)
 	cage := newCage(t)
+	needFreeCPUs(t)
 	cpus := runtime.NumCPU()
-	if quota, _ := os.ReadFile("/sys/fs/cgroup/cpu.max"); cpus < 2 || regexp.MustCompile(`^\d`).Match(quota) {
-		t.Skip("run it with two CPUs or more, and without a quota")
-	}
 	p := batchPoolOn(t, OneServer(t, patientLease...), 0)
 	u := p.user(t)
 	all := u.sh(allowedCPUs)
@@ -79,6 +84,21 @@ func TestPinning(t *testing.T) {
 	require.Regexp(t, `the limit is 40 MiB \(your team's default\).*raise --memory`, errs)
 	u.try("sbatch --wait -w a -o out --wrap '" + allocates + "'")
 	require.Regexp(t, `the limit is 40 MiB \(your team's default\).*raise --mem\b`, u.read("out"))
+}
+
+func TestPinning_InAnImage(t *testing.T) {
+	need.RealTime(t)
+	need.Containers(t)
+	cage := newCage(t)
+	needFreeCPUs(t)
+	c := OneServer(t, patientLease...)
+	agent := cage.start(t, "host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(),
+		"--cgroups", "delegated", "--cpus", fmt.Sprint(runtime.NumCPU()), "--advertise", "127.0.0.1", "--grace", "1s")
+	defer agent.Stop() // It unmounts its images.
+	c.joined(agent)
+	image := imagetest.OCIArchive(t, imagetest.Busybox(t, "pinned"))
+	c.must("submit", "--name", "pinned", "--wait", "--cpus", "1", "--image", image, "--", "sh", "-c", "cat /proc/self/status")
+	require.Regexp(t, `Cpus_allowed_list:\s+\d+\n`, c.must("logs", "pinned/0"))
 }
 
 func TestLab_DefaultsMaintenanceAndReports(t *testing.T) {
