@@ -306,6 +306,16 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:
 		addNote(r, "the world has no program: its procs join by themselves")
 	}
+	s.explainUnreservedHosts(r, w)
+}
+
+// explainUnreservedHosts notes why a world without a program does not use the hosts of the pool.
+func (s *State) explainUnreservedHosts(r *musterv1.ExplainResponse, w *world) {
+	lacksHosts := w.rec.Spec.GetExec() == nil && r.MissingCount > 0 && w.reserved.Len() < int(PlacesOf(w.rec))
+	hasOtherHosts := len(s.pool.hosts) > w.reserved.Len()
+	if lacksHosts && hasOtherHosts {
+		addNote(r, "a host gets ranks of a world without a program only if it names that world in its offer (Offer.Worlds in the Go SDK)")
+	}
 }
 
 // describeAwaitedRoles names the roles of its job that w waits for.
