@@ -80,6 +80,8 @@ func (g *generator) report() *musterv1.ReportBatch {
 		r := &musterv1.ProcReport{Proc: g.ref()}
 		if g.rng.IntN(4) == 0 {
 			r.FailedActors = g.failedActors()
+		} else if r.Proc.GetIncarnation()%2 == 0 {
+			r.RecoveredActors = g.listedActors(r.Proc)
 		}
 		b.Reports = append(b.Reports, r)
 	}
@@ -88,6 +90,14 @@ func (g *generator) report() *musterv1.ReportBatch {
 		b.Reports = append(b.Reports, &musterv1.ProcReport{Proc: run.Proc, HeldOrder: run.Order})
 	}
 	return b
+}
+
+// listedActors returns the failed actors that the state lists for a member.
+func (g *generator) listedActors(p *musterv1.ProcRef) []*musterv1.FailedActor {
+	if r, _ := g.State.Explain(fsm.Rights{}, &musterv1.ExplainRequest{World: p.GetWorld(), Rank: p.GetRank(), OneRank: true}); len(r.GetProcs()) > 0 {
+		return r.Procs[0].FailedActors
+	}
+	return nil
 }
 
 // failedActors returns one failed actor, or enough to exceed the limit after a few reports.

@@ -11,7 +11,7 @@ import (
 
 // This file applies what members send through their sessions. There are three commands:
 //
-//	Report   Members are alive. Some also report failed actors, or their own end.
+//	Report   Members are alive. Some also report failed or recovered actors, or their own end.
 //	Hello    A session opens, or its members have changed. This counts as a report of each member.
 //	Answers  Members confirm orders, and report what came of them.
 //
@@ -35,7 +35,7 @@ import (
 // their own verdicts, in rules_runs.go.
 //
 // Scripts in testdata: report_after_new_incarnation.txt, failed_actors.txt,
-// hosts_failed_actors.txt, member_ends.txt, impostors.txt.
+// hosts_failed_actors.txt, recovered_actors.txt, member_ends.txt, impostors.txt.
 
 // applyReport applies the reports that the leader has collected, and returns their verdicts.
 func (s *State) applyReport(b *musterv1.ReportBatch) *musterv1.Outcome {
@@ -94,6 +94,7 @@ func (s *State) applyProcReport(r *musterv1.ProcReport) *musterv1.Verdict {
 	if r.HeldOrder != 0 { // a host reports failed actors, until the program speaks for itself
 		v := s.HeldVerdict(r.Proc, r.HeldOrder)
 		if v == nil && rec.isAlive() && !rec.programJoined {
+			rec = s.noteRecoveredActors(w, slot, rec, r.RecoveredActors)
 			s.noteFailedActors(w, slot, rec, r.FailedActors)
 		}
 		return v
@@ -113,6 +114,7 @@ func (s *State) applyProcReport(r *musterv1.ProcReport) *musterv1.Verdict {
 	if v != nil {
 		return v
 	}
+	rec = s.noteRecoveredActors(w, slot, rec, r.RecoveredActors)
 	rec = s.noteFailedActors(w, slot, rec, r.FailedActors)
 	s.applyOwnEnd(w, slot, rec, r)
 	return nil
@@ -184,6 +186,36 @@ func (s *State) noteFailedActors(w *world, slot Slot, rec *record, reported []*m
 	if firstNew != nil {
 		s.emitFailedActor(w, rec, firstNew)
 	}
+	return rec
+}
+
+// noteRecoveredActors removes actors from the failed actors of a member, and returns the present
+// record of the member. The member is healthy again when none is left. Only the first recovered
+// actor of a report gets an event.
+//
+// A member with more failed actors than its record lists cannot recover, since the state could not
+// tell when the last one has.
+func (s *State) noteRecoveredActors(w *world, slot Slot, rec *record, reported []*musterv1.FailedActor) *record {
+	if len(reported) == 0 || !s.follows(actorsMayRecover) || rec.failedActorCount() > maxFailedActors {
+		return rec
+	}
+	actors := slices.Clone(rec.failedActors())
+	var first *musterv1.FailedActor
+	for _, r := range reported {
+		actor := &musterv1.FailedActor{Actor: clipTo(r.Actor, MaxName), Pid: r.Pid}
+		i, isListed := slices.BinarySearchFunc(actors, actor, compareActors)
+		if isListed {
+			actors = slices.Delete(actors, i, i+1)
+			first = cmp.Or(first, actor)
+		}
+	}
+	if first == nil {
+		return rec
+	}
+	rec = rec.clone()
+	rec.setFailedActors(actors, uint32(len(actors)))
+	s.replaceMember(w, slot, rec)
+	s.emitMember(w, musterv1.Event_KIND_ACTOR_RECOVERED, rec, fmt.Sprintf("actor %s[%d] recovered", first.Actor, first.Pid))
 	return rec
 }
 

@@ -99,6 +99,8 @@ const (
 	drainsMayBackfill = version6
 	// Before, no job had an outbox.
 	jobsSendMail = version6
+	// Before, recovered_actors was ignored, so a failed actor counted until the next incarnation.
+	actorsMayRecover = version6
 )
 
 // The gates of version 5, which is released and closed.

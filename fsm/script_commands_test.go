@@ -72,6 +72,12 @@ func (s *script) command(words []string) (*musterv1.Command, error) {
 		return &musterv1.Command{Body: &musterv1.Command_Report{Report: &musterv1.ReportBatch{Reports: []*musterv1.ProcReport{{
 			Proc: s.ref(args[0]), HeldOrder: s.optional(o, "held", args[0]), FailedActors: []*musterv1.FailedActor{{Actor: args[1], Cause: strings.Join(args[2:], " ")}},
 		}}}}}, nil
+	case "recover":
+		report := &musterv1.ProcReport{Proc: s.ref(args[0]), HeldOrder: s.optional(o, "held", args[0])}
+		for _, actor := range args[1:] {
+			report.RecoveredActors = append(report.RecoveredActors, &musterv1.FailedActor{Actor: actor})
+		}
+		return &musterv1.Command{Body: &musterv1.Command_Report{Report: &musterv1.ReportBatch{Reports: []*musterv1.ProcReport{report}}}}, nil
 	case "says":
 		health := musterv1.Health(musterv1.Health_value["HEALTH_"+strings.ToUpper(args[1])])
 		return &musterv1.Command{Body: &musterv1.Command_Report{Report: &musterv1.ReportBatch{Reports: []*musterv1.ProcReport{{

@@ -61,6 +61,7 @@ func TestScripts(t *testing.T) {
 //	leave w/0 [nonce=N]
 //	report w/0 host:a … [number=N]
 //	fail w/0 ACTOR CAUSE [held[=ORDER]]
+//	recover w/0 ACTOR... [held[=ORDER]]
 //	says w/0 completed | failed CAUSE
 //	hello w/0 … [order=N epoch=N nonce=N]
 //	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G why=UNWELL address=A]

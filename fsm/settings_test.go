@@ -150,6 +150,12 @@ func TestFailedActors_AtMost64(t *testing.T) {
 	for _, f := range view().GetFailedActors() {
 		require.Equal(t, "first", f.GetCause())
 	}
+
+	// The state does not know the 65th actor, so the member must not become healthy without it.
+	m.Apply(&musterv1.Command{Body: &musterv1.Command_Report{Report: &musterv1.ReportBatch{Reports: []*musterv1.ProcReport{
+		{Proc: p, RecoveredActors: view().GetFailedActors()},
+	}}}})
+	require.Equal(t, uint32(65), view().GetFailedActorCount())
 }
 
 // beginTerm begins a term with voters and a leader that knows a version of the rules.

@@ -206,14 +206,21 @@ func procReport(p *musterv1.ProcReport) error {
 	} else {
 		err = member("report.reports.proc", p.GetProc())
 	}
-	if err := cmp.Or(err, end(p), atMost("report.reports.failed_actors", len(p.GetFailedActors()), maxFailed)); err != nil {
+	return cmp.Or(err, end(p),
+		reportedActors("report.reports.failed_actors", p.GetFailedActors()),
+		reportedActors("report.reports.recovered_actors", p.GetRecoveredActors()))
+}
+
+// reportedActors checks the failed or the recovered actors of a report.
+func reportedActors(field string, actors []*musterv1.FailedActor) error {
+	if err := atMost(field, len(actors), maxFailed); err != nil {
 		return err
 	}
-	for _, f := range p.GetFailedActors() {
+	for _, f := range actors {
 		if n := len(f.GetActor()); n == 0 || n > maxActor {
-			return Invalid("report.reports.failed_actors.actor", "%d bytes: must be 1 to %d", n, maxActor)
+			return Invalid(field+".actor", "%d bytes: must be 1 to %d", n, maxActor)
 		}
-		if err := maxBytes("report.reports.failed_actors.cause", len(f.GetCause()), maxText); err != nil {
+		if err := maxBytes(field+".cause", len(f.GetCause()), maxText); err != nil {
 			return err
 		}
 	}

@@ -607,6 +607,7 @@ class Event(Message):
     KIND_PRIORITY: b.int
     KIND_GPU: b.int
     KIND_SLOW: b.int
+    KIND_ACTOR_RECOVERED: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -2510,7 +2511,8 @@ class ProcReport(Message):
     health: b.int
     cause: b.str
     failed_actors: t.MutableSequence[FailedActor]
-    def __init__(_self, *, proc: ProcRef | None = ..., held_order: b.int | None = ..., health: b.int | None = ..., cause: b.str | None = ..., failed_actors: t.Iterable[FailedActor] | None = ...) -> None: ...
+    recovered_actors: t.MutableSequence[FailedActor]
+    def __init__(_self, *, proc: ProcRef | None = ..., held_order: b.int | None = ..., health: b.int | None = ..., cause: b.str | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., recovered_actors: t.Iterable[FailedActor] | None = ...) -> None: ...
 
 class Verdict(Message):
     Kind: _Enum

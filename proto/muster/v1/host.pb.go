@@ -81,7 +81,8 @@ type HostSpec struct {
 	Slots uint32 `protobuf:"varint,1,opt,name=slots,proto3" json:"slots,omitempty"`
 	// Names of its devices, each once; at most 1,024. No device is given to two worlds at once.
 	Devices []string `protobuf:"bytes,2,rep,name=devices,proto3" json:"devices,omitempty"`
-	// If not empty, the host runs only these worlds, and one place of each. At most 64.
+	// If not empty, the host runs only these worlds, and one place of each. At most 64. A world
+	// without a program gets only the hosts that name it here.
 	Worlds []*ReservedWorld `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
 	// Features that the agent has, for WorldSpec.needs, sorted; at most 32. A name has 1 to 32 lower
 	// case letters, digits and "-". Rules of version 1 drop them.

@@ -594,7 +594,7 @@ type ProcReport struct {
 	// The member, with its incarnation.
 	Proc *ProcRef `protobuf:"bytes,1,opt,name=proc,proto3" json:"proc,omitempty"`
 	// Not 0: the report comes from the host that runs the rank under this spawn order, and is about
-	// failed actors. The incarnation is ignored.
+	// failed or recovered actors. The incarnation is ignored.
 	HeldOrder uint64 `protobuf:"varint,2,opt,name=held_order,json=heldOrder,proto3" json:"held_order,omitempty"`
 	// How the member ended: HEALTH_COMPLETED or HEALTH_FAILED. Only workers that have joined by
 	// themselves report this. For other ranks the exit of the program counts.
@@ -602,9 +602,12 @@ type ProcReport struct {
 	// Why it failed; at most 1 KiB.
 	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Actors that have failed since the last acknowledged report; at most 64.
-	FailedActors  []*FailedActor `protobuf:"bytes,5,rep,name=failed_actors,json=failedActors,proto3" json:"failed_actors,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FailedActors []*FailedActor `protobuf:"bytes,5,rep,name=failed_actors,json=failedActors,proto3" json:"failed_actors,omitempty"`
+	// Actors that have recovered from a failure; at most 64. They are applied before `failed_actors`,
+	// and their causes are ignored. Requires rules of version 6.
+	RecoveredActors []*FailedActor `protobuf:"bytes,690,rep,name=recovered_actors,json=recoveredActors,proto3" json:"recovered_actors,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ProcReport) Reset() {
@@ -668,6 +671,13 @@ func (x *ProcReport) GetCause() string {
 func (x *ProcReport) GetFailedActors() []*FailedActor {
 	if x != nil {
 		return x.FailedActors
+	}
+	return nil
+}
+
+func (x *ProcReport) GetRecoveredActors() []*FailedActor {
+	if x != nil {
+		return x.RecoveredActors
 	}
 	return nil
 }
@@ -4568,7 +4578,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\bRankRuns\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
-	"\x04runs\x18\x03 \x01(\fR\x04runs\"\xd1\x01\n" +
+	"\x04runs\x18\x03 \x01(\fR\x04runs\"\x95\x02\n" +
 	"\n" +
 	"ProcReport\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
@@ -4576,7 +4586,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"held_order\x18\x02 \x01(\x04R\theldOrder\x12)\n" +
 	"\x06health\x18\x03 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12\x14\n" +
 	"\x05cause\x18\x04 \x01(\tR\x05cause\x12;\n" +
-	"\rfailed_actors\x18\x05 \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\"\x81\x04\n" +
+	"\rfailed_actors\x18\x05 \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\x12B\n" +
+	"\x10recovered_actors\x18\xb2\x05 \x03(\v2\x16.muster.v1.FailedActorR\x0frecoveredActors\"\x81\x04\n" +
 	"\aVerdict\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.muster.v1.Verdict.KindR\x04kind\x12)\n" +
@@ -5016,108 +5027,109 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	48,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
 	50,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
 	51,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	48,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
-	0,   // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	52,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
-	36,  // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	48,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
-	22,  // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
-	9,   // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
-	10,  // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	48,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	53,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	54,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	55,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	56,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	57,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	58,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	59,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	48,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	48,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	59,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	48,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	60,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	48,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
-	14,  // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	48,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
-	15,  // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	61,  // 36: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
-	48,  // 37: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	62,  // 38: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	48,  // 39: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	37,  // 40: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	9,   // 41: muster.v1.Notices.prefetch:type_name -> muster.v1.SpawnOrder
-	48,  // 42: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	48,  // 43: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	60,  // 44: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	59,  // 45: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
-	21,  // 46: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27,  // 47: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23,  // 48: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11,  // 49: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12,  // 50: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13,  // 51: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	63,  // 52: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	48,  // 53: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	48,  // 54: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25,  // 55: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19,  // 56: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	48,  // 57: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	64,  // 58: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	65,  // 59: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	52,  // 60: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	48,  // 61: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28,  // 62: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	38,  // 63: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
-	39,  // 64: muster.v1.Confirm.prefetched:type_name -> muster.v1.Confirm.Prefetched
-	24,  // 65: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30,  // 66: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27,  // 67: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23,  // 68: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11,  // 69: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12,  // 70: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	66,  // 71: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	67,  // 72: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	68,  // 73: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13,  // 74: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18,  // 75: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	69,  // 76: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	70,  // 77: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	71,  // 78: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	63,  // 79: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
-	5,   // 80: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,   // 81: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31,  // 82: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	40,  // 83: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	43,  // 84: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
-	35,  // 85: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34,  // 86: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,   // 87: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	72,  // 88: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	73,  // 89: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	66,  // 90: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	67,  // 91: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	74,  // 92: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26,  // 93: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16,  // 94: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33,  // 95: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	75,  // 96: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	76,  // 97: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17,  // 98: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	77,  // 99: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	78,  // 100: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,   // 101: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	48,  // 102: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
-	79,  // 103: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	42,  // 104: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	80,  // 105: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	81,  // 106: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
-	41,  // 107: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
-	108, // [108:108] is the sub-list for method output_type
-	108, // [108:108] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	51,  // 11: muster.v1.ProcReport.recovered_actors:type_name -> muster.v1.FailedActor
+	48,  // 12: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	0,   // 13: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
+	52,  // 14: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	36,  // 15: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
+	48,  // 16: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	22,  // 17: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
+	9,   // 18: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
+	10,  // 19: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
+	48,  // 20: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	53,  // 21: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	54,  // 22: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	55,  // 23: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	56,  // 24: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	57,  // 25: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	58,  // 26: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	59,  // 27: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	48,  // 28: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	48,  // 29: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	59,  // 30: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	48,  // 31: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	60,  // 32: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	48,  // 33: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	14,  // 34: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
+	48,  // 35: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	15,  // 36: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
+	61,  // 37: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
+	48,  // 38: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	62,  // 39: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	48,  // 40: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	37,  // 41: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	9,   // 42: muster.v1.Notices.prefetch:type_name -> muster.v1.SpawnOrder
+	48,  // 43: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	48,  // 44: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	60,  // 45: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	59,  // 46: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	21,  // 47: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27,  // 48: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23,  // 49: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11,  // 50: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12,  // 51: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13,  // 52: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	63,  // 53: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	48,  // 54: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	48,  // 55: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25,  // 56: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19,  // 57: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	48,  // 58: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	64,  // 59: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	65,  // 60: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	52,  // 61: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	48,  // 62: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28,  // 63: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	38,  // 64: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
+	39,  // 65: muster.v1.Confirm.prefetched:type_name -> muster.v1.Confirm.Prefetched
+	24,  // 66: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30,  // 67: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27,  // 68: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23,  // 69: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11,  // 70: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12,  // 71: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	66,  // 72: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	67,  // 73: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	68,  // 74: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13,  // 75: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18,  // 76: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	69,  // 77: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	70,  // 78: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	71,  // 79: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	63,  // 80: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	5,   // 81: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,   // 82: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31,  // 83: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	40,  // 84: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	43,  // 85: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	35,  // 86: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34,  // 87: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,   // 88: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	72,  // 89: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	73,  // 90: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	66,  // 91: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	67,  // 92: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	74,  // 93: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26,  // 94: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16,  // 95: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33,  // 96: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	75,  // 97: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	76,  // 98: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17,  // 99: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	77,  // 100: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	78,  // 101: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,   // 102: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	48,  // 103: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
+	79,  // 104: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	42,  // 105: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	80,  // 106: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	81,  // 107: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
+	41,  // 108: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
+	109, // [109:109] is the sub-list for method output_type
+	109, // [109:109] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }

@@ -958,6 +958,8 @@ const (
 	Event_KIND_GPU Event_Kind = 311
 	// The other ranks of a world wait for one rank in most steps.
 	Event_KIND_SLOW Event_Kind = 450
+	// Failed actors of a member have recovered.
+	Event_KIND_ACTOR_RECOVERED Event_Kind = 690
 )
 
 // Enum value maps for Event_Kind.
@@ -997,6 +999,7 @@ var (
 		390: "KIND_PRIORITY",
 		311: "KIND_GPU",
 		450: "KIND_SLOW",
+		690: "KIND_ACTOR_RECOVERED",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -1033,6 +1036,7 @@ var (
 		"KIND_PRIORITY":        390,
 		"KIND_GPU":             311,
 		"KIND_SLOW":            450,
+		"KIND_ACTOR_RECOVERED": 690,
 	}
 )
 
@@ -2723,6 +2727,7 @@ type WorldSpec struct {
 	// greatest place here, and all of them in WorldView.places.
 	ProcsPerHost uint32 `protobuf:"varint,3,opt,name=procs_per_host,json=procsPerHost,proto3" json:"procs_per_host,omitempty"`
 	// The program that hosts run. Absent = procs join by themselves, or run inside their host.
+	// A world without a program gets only the hosts that name it in HostSpec.worlds.
 	Exec *Exec `protobuf:"bytes,4,opt,name=exec,proto3" json:"exec,omitempty"`
 	// Policy for a failed rank.
 	OnFailure FailurePolicy `protobuf:"varint,5,opt,name=on_failure,json=onFailure,proto3,enum=muster.v1.FailurePolicy" json:"on_failure,omitempty"`
@@ -3821,7 +3826,7 @@ type Event struct {
 	// Role of the ranks.
 	Role Role `protobuf:"varint,7,opt,name=role,proto3,enum=muster.v1.Role" json:"role,omitempty"`
 	// Ranks that the event is about, encoded as in RankRuns.runs; at most 16 KiB, which hold the
-	// lowest ones.
+	// lowest ones. In Go, client.RanksOf decodes them.
 	Ranks []byte `protobuf:"bytes,8,opt,name=ranks,proto3" json:"ranks,omitempty"`
 	// Number of ranks that did not fit in `ranks`.
 	MoreRanks uint32 `protobuf:"varint,9,opt,name=more_ranks,json=moreRanks,proto3" json:"more_ranks,omitempty"`
@@ -4561,8 +4566,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
 	"\bwas_live\x18\x05 \x01(\bR\awasLive\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xf4\n" +
-	"\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\x8f\v\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -4590,7 +4594,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
 	"\x03job\x18\xa2\x02 \x01(\tR\x03job\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xa2\x05\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xbd\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -4629,7 +4633,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bKIND_JOB\x10\xa2\x02\x12\x12\n" +
 	"\rKIND_PRIORITY\x10\x86\x03\x12\r\n" +
 	"\bKIND_GPU\x10\xb7\x02\x12\x0e\n" +
-	"\tKIND_SLOW\x10\xc2\x03\"Z\n" +
+	"\tKIND_SLOW\x10\xc2\x03\x12\x19\n" +
+	"\x14KIND_ACTOR_RECOVERED\x10\xb2\x05\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +
