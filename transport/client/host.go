@@ -14,6 +14,9 @@ import (
 // other, in the order of the cluster's orders, on a goroutine of their own: the host goes on
 // reporting while one takes its time. An order reaches the handler only while the host's lease is
 // valid.
+//
+// A host gets ranks of a world without a program only if it names that world in the Worlds of
+// MemberConfig.Offer.
 type HostHandler interface {
 	// Accept makes sure that the rank is not forgotten when the host is restarted, see
 	// MemberConfig.Resumed. If rank.Order has no MasterPort, it fills in a port of this machine for

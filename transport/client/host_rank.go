@@ -269,5 +269,11 @@ func (m *Member) FlushExits(ctx context.Context) error {
 // ReportFailure is Member.ReportFailure for an actor of a program that this host runs. It has no
 // effect once the program itself has joined.
 func (r *Rank) ReportFailure(actor string, cause error) error {
-	return r.host.member.reportFailure(r, id.SeatOf(r.Order.GetProc()).ProcID(), actor, cause)
+	return r.host.member.reportFailure(r, r.seat().ProcID(), actor, cause)
+}
+
+// ReportRecovery is [Member.ReportRecovery] for an actor of a program that this host runs. It has
+// no effect once the program itself has joined.
+func (r *Rank) ReportRecovery(ctx context.Context, actor string) error {
+	return r.host.member.reportRecovery(ctx, r, r.seat().ProcID(), actor)
 }

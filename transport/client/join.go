@@ -53,7 +53,8 @@ type MemberConfig struct {
 	Handler Handler
 	// Host runs the ranks that a host is given. It makes the member a host of the pool.
 	Host HostHandler
-	// Offer is what a host offers. Its slots are required.
+	// Offer is what a host offers. Its slots are required. A host gets ranks of a world without a
+	// program only if Offer.Worlds names that world.
 	Offer *musterv1.HostSpec
 	// Check checks a host after HostHandler.Accept and before the rank is started; nil = none. It is
 	// called on a goroutine of its own, so it holds up no other order. Its error counts as one of

@@ -36,18 +36,18 @@ type Member struct {
 	// Only the goroutine of run uses it.
 	unconfirmed int
 
-	mu       sync.Mutex
-	joined   membership
-	address  string             // see SetHostAddress
-	offer    *musterv1.HostSpec // replaces that of cfg after AddHostFeature
-	lease    time.Time          // its end, by Client.now
-	leaving  bool
-	highest  uint64 // the highest order that was accepted
-	stop     stopping
-	failures failures
-	end      *musterv1.ProcReport // of Complete or Fail; nil before
-	refused  error                // see Refused
-	err      error
+	mu      sync.Mutex
+	joined  membership
+	address string             // see SetHostAddress
+	offer   *musterv1.HostSpec // replaces that of cfg after AddHostFeature
+	lease   time.Time          // its end, by Client.now
+	leaving bool
+	highest uint64 // the highest order that was accepted
+	stop    stopping
+	actors  actorChanges
+	end     *musterv1.ProcReport // of Complete or Fail; nil before
+	refused error                // see Refused
+	err     error
 }
 
 func newMember(c *Client, cfg MemberConfig, handlers map[listening]MessageHandler, first membership) *Member {

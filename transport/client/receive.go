@@ -108,7 +108,10 @@ func (s *session) acknowledge(seq uint64) {
 	for len(s.unacked) > 0 && s.unacked[0].seq <= seq {
 		m.extendLease(s.unacked[0].sent)
 		m.mu.Lock()
-		m.failures.acknowledge(s.unacked[0].failures)
+		m.actors.acknowledge(s.unacked[0].changes)
+		if len(m.actors.pending) > 0 {
+			m.poke() // The next changes may have waited for this acknowledgement.
+		}
 		m.refused = nil
 		m.mu.Unlock()
 		if s.unacked[0].end {

@@ -11,12 +11,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const (
-	// maxFailures is how many failed actors one report may contain, so no more may be pending.
-	maxFailures = 64
-	// maxCause is the length in bytes to which causes are cut.
-	maxCause = 1024
-)
+// maxCause is the length in bytes to which causes are cut.
+const maxCause = 1024
 
 // Complete reports that the work of the member is done, and ends it. The rank then counts as
 // healthy. A world whose ranks have all completed is Completed. A program that a host has started
@@ -60,30 +56,6 @@ func (m *Member) reportEnd(ctx context.Context, end *musterv1.ProcReport) error 
 	}
 }
 
-// ReportFailure reports that an actor of this member, "name" or "name[pid]", has failed. The member
-// is then unhealthy. It sends the first KiB of the cause and does not wait for an answer. It
-// returns an error if the name is malformed, or if 64 failures are pending because no leader
-// answers.
-func (m *Member) ReportFailure(actor string, cause error) error {
-	return m.reportFailure(nil, m.procID(), actor, cause)
-}
-
-func (m *Member) reportFailure(rank *Rank, proc id.ProcID, actor string, cause error) error {
-	failed, err := id.ParseActorOf(proc, actor)
-	if err != nil {
-		return fmt.Errorf("report failure: %w", err)
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.failures.pending) >= maxFailures {
-		return fmt.Errorf("report failure of %s: %d failures are pending already", failed, maxFailures)
-	}
-	m.failures.added++
-	m.failures.pending = append(m.failures.pending, failure{rank, &musterv1.FailedActor{Actor: failed.Actor, Pid: failed.PID, Cause: shortCause(cause)}})
-	m.poke()
-	return nil
-}
-
 func shortCause(cause error) string {
 	text := strings.ToValidUTF8(cause.Error(), "?")
 	if len(text) > maxCause {
@@ -92,48 +64,15 @@ func shortCause(cause error) string {
 	return text
 }
 
-// failures are the failed actors that no acknowledged report contains yet, oldest first.
-type failures struct {
-	pending []failure
-	added   uint64 // all failures so far
-}
-
-// failure is a failed actor of a rank that a host runs. If rank is nil, it is one of the member.
-type failure struct {
-	rank  *Rank
-	actor *musterv1.FailedActor
-}
-
-// acknowledge drops the failures that were added first, up to the given count.
-func (f *failures) acknowledge(count uint64) {
-	if dropped := f.added - uint64(len(f.pending)); count > dropped {
-		f.pending = f.pending[count-dropped:]
-	}
-}
-
-// reports returns the failures of the member itself and those of its ranks.
-func (f *failures) reports() (own []*musterv1.FailedActor, ranks []*musterv1.ProcReport) {
-	for _, one := range f.pending {
-		if one.rank == nil {
-			own = append(own, one.actor)
-			continue
-		}
-		ranks = append(ranks, &musterv1.ProcReport{
-			Proc: one.rank.proc(), HeldOrder: one.rank.Number, FailedActors: []*musterv1.FailedActor{one.actor},
-		})
-	}
-	return own, ranks
-}
-
 // sentReport is a report that the leader has not acknowledged.
 type sentReport struct {
-	seq      uint64
-	sent     time.Time // by Client.now
-	failures uint64    // how many were added before it
-	end      bool      // it reports the end of the member
+	seq     uint64
+	sent    time.Time // by Client.now
+	changes uint64    // it and its predecessors contain this many actorChanges
+	end     bool      // it reports the end of the member
 }
 
-// report sends a heartbeat with all pending failures.
+// report sends a heartbeat with the next failures or recoveries of actors.
 func (s *session) report() {
 	if s.leader == nil {
 		return // the hello counts as a report
@@ -150,21 +89,34 @@ func (s *session) report() {
 		}
 	}
 	m.mu.Lock()
-	proc, end, added := m.joined.GetProc(), m.end, m.failures.added
-	own, ofRanks := m.failures.reports()
+	m.actors.rejectUnsupported(s.rules)
+	changes, through := m.actors.next()
+	proc, end := m.joined.GetProc(), m.endAfter(through)
 	m.mu.Unlock()
-	if len(own) > 0 || end != nil {
-		report.Reports = []*musterv1.ProcReport{{Proc: proc, FailedActors: own, Health: end.GetHealth(), Cause: end.GetCause()}}
+	own, ofRanks := reportsOf(changes)
+	if len(own.FailedActors)+len(own.RecoveredActors) > 0 || end != nil {
+		own.Proc, own.Health, own.Cause = proc, end.GetHealth(), end.GetCause()
+		report.Reports = []*musterv1.ProcReport{own}
 	} else {
 		runs := id.AppendRuns(nil, []uint32{proc.GetRank()})
 		report.Alive = []*musterv1.RankRuns{{World: proc.GetWorld(), Role: proc.GetRole(), Runs: runs}}
 	}
 	report.Reports = append(report.Reports, ofRanks...)
-	s.unacked = append(s.unacked, sentReport{seq: s.seq, sent: m.client.now(), failures: added, end: end != nil})
+	s.unacked = append(s.unacked, sentReport{seq: s.seq, sent: m.client.now(), changes: through, end: end != nil})
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Report{Report: report}})
 }
 
-// reportChanges sends a report early if there are new failures, or the member has ended.
+// endAfter returns the end of the member for a report that completes the given number of
+// actorChanges. It is nil while more changes wait, since no report follows the end. m.mu must be
+// held.
+func (m *Member) endAfter(changes uint64) *musterv1.ProcReport {
+	if changes < m.actors.added {
+		return nil
+	}
+	return m.end
+}
+
+// reportChanges sends a report early if actors have failed or recovered, or the member has ended.
 func (s *session) reportChanges() {
 	m := s.member
 	var last sentReport
@@ -172,10 +124,11 @@ func (s *session) reportChanges() {
 		last = s.unacked[n-1]
 	}
 	m.mu.Lock()
-	failed := len(m.failures.pending) > 0 && m.failures.added > last.failures
-	ended := m.end != nil && !last.end
+	changes, through := m.actors.next()
+	changed := len(changes) > 0 && through > last.changes
+	ended := m.endAfter(through) != nil && !last.end
 	m.mu.Unlock()
-	if failed || ended {
+	if changed || ended {
 		s.report()
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/rpcstatus"
 )
@@ -35,9 +37,16 @@ func (e *Restored) Error() string {
 	return fmt.Sprintf("the state was restored: list again, and watch from %d", e.Epoch)
 }
 
+// RanksOf decodes the ranks of an event, and returns them in ascending order. Event.Ranks is a
+// compact encoding, in which the bytes [3 1] mean rank 3. If the event's role is ROLE_HOST, the
+// result contains host numbers. [id.Ranks] decodes the same encoding in other messages.
+func RanksOf(event *musterv1.Event) []uint32 {
+	return slices.Collect(id.Ranks(event.GetRanks()))
+}
+
 // Watch calls each with every answer, about four times a second. Answers without events only show
 // that the server is there. From 0 starts now. If a server fails, the watch continues at another
-// one and neither misses nor repeats an event.
+// one and neither misses nor repeats an event. [RanksOf] decodes the ranks of an event.
 //
 // Watch returns the error of each, a *Compacted, a *Restored, or an *Error if the request is
 // refused or ctx ends.

@@ -1,0 +1,160 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/rpcstatus"
+	"muster/transport/version"
+)
+
+// A member repeats each failure and each recovery of an actor until the leader acknowledges it.
+// A repeated report must not undo a later one. So a report contains only failures or only
+// recoveries, and the other kind waits for its acknowledgement. For example, an actor that fails,
+// recovers and fails again takes three reports, and the cluster emits three events.
+
+// maxActorChanges is how many actors one report may contain, so no more may be pending.
+const maxActorChanges = 64
+
+// ReportFailure reports that an actor of this member, "name" or "name[pid]", has failed. The member
+// is then unhealthy until [Member.ReportRecovery], or until it gets a new incarnation. A world that
+// stays unhealthy is evicted after its eviction timeout.
+//
+// ReportFailure sends the first KiB of the cause and does not wait for an answer. It returns an
+// error if the name is malformed, or if 64 reports are pending because no leader answers.
+func (m *Member) ReportFailure(actor string, cause error) error {
+	return m.reportFailure(nil, m.procID(), actor, cause)
+}
+
+// ReportRecovery reports that an actor has recovered from the failure that [Member.ReportFailure]
+// reported. The member keeps its incarnation, and is healthy again once all its actors have
+// recovered. The call has no effect if the actor has not failed, or if more than 64 actors of the
+// member have been in a failed state at the same time.
+//
+// ReportRecovery waits until the cluster has committed the report. If ctx ends first, the member
+// keeps trying. The error has REASON_UNSUPPORTED if the cluster's rules are older than version 6.
+func (m *Member) ReportRecovery(ctx context.Context, actor string) error {
+	return m.reportRecovery(ctx, nil, m.procID(), actor)
+}
+
+func (m *Member) reportFailure(rank *Rank, proc id.ProcID, actor string, cause error) error {
+	failed, err := id.ParseActorOf(proc, actor)
+	if err != nil {
+		return fmt.Errorf("report failure: %w", err)
+	}
+	change := actorChange{rank: rank, actor: &musterv1.FailedActor{Actor: failed.Actor, Pid: failed.PID, Cause: shortCause(cause)}}
+	if !m.addActorChange(change) {
+		return fmt.Errorf("report failure of %s: %d failures are pending already", failed, maxActorChanges)
+	}
+	return nil
+}
+
+func (m *Member) reportRecovery(ctx context.Context, rank *Rank, proc id.ProcID, actor string) error {
+	recovered, err := id.ParseActorOf(proc, actor)
+	if err != nil {
+		return fmt.Errorf("report recovery: %w", err)
+	}
+	change := actorChange{rank: rank, actor: &musterv1.FailedActor{Actor: recovered.Actor, Pid: recovered.PID}, recovered: make(chan error, 1)}
+	if !m.addActorChange(change) {
+		return fmt.Errorf("report recovery of %s: %d reports are pending already", recovered, maxActorChanges)
+	}
+	const op = "report recovery"
+	select {
+	case err := <-change.recovered:
+		if err != nil {
+			return &Error{Op: op, Refusal: rpcstatus.Refusal(err), causes: []error{err}}
+		}
+		return nil
+	case <-m.done:
+		return &Error{Op: op, OutcomeUnknown: true, causes: []error{errors.New("the member has ended")}}
+	case <-ctx.Done():
+		return &Error{Op: op, OutcomeUnknown: true, causes: []error{contextError(ctx)}}
+	}
+}
+
+// addActorChange queues a change for the session. It returns false if too many are pending.
+func (m *Member) addActorChange(change actorChange) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.actors.pending) >= maxActorChanges {
+		return false
+	}
+	m.actors.added++
+	m.actors.pending = append(m.actors.pending, change)
+	m.poke()
+	return true
+}
+
+// actorChanges are the changes that no acknowledged report contains yet, oldest first.
+type actorChanges struct {
+	pending []actorChange
+	added   uint64 // all changes so far
+}
+
+// actorChange is the failure or the recovery of an actor.
+type actorChange struct {
+	rank      *Rank // that a host runs; nil for an actor of the member itself
+	actor     *musterv1.FailedActor
+	recovered chan error // receives the outcome of a recovery; nil for a failure
+}
+
+func (c actorChange) isRecovery() bool { return c.recovered != nil }
+
+// settled returns the number of changes that are no longer pending.
+func (a *actorChanges) settled() uint64 { return a.added - uint64(len(a.pending)) }
+
+// next returns the changes for the next report, and their number together with all earlier ones.
+func (a *actorChanges) next() (changes []actorChange, through uint64) {
+	n := 0
+	for n < len(a.pending) && a.pending[n].isRecovery() == a.pending[0].isRecovery() {
+		n++
+	}
+	return a.pending[:n], a.settled() + uint64(n)
+}
+
+// acknowledge drops the changes that were added first, up to the given count.
+func (a *actorChanges) acknowledge(count uint64) {
+	for a.settled() < count {
+		a.settleFirst(nil)
+	}
+}
+
+func (a *actorChanges) settleFirst(err error) {
+	if first := a.pending[0]; first.isRecovery() {
+		first.recovered <- err
+	}
+	a.pending = a.pending[1:]
+}
+
+// rejectUnsupported fails the next recoveries if the rules in force would ignore them.
+func (a *actorChanges) rejectUnsupported(rules uint32) {
+	for len(a.pending) > 0 && a.pending[0].isRecovery() {
+		needed, _ := version.Needed(&musterv1.ProcReport{RecoveredActors: []*musterv1.FailedActor{a.pending[0].actor}})
+		if rules >= needed {
+			return
+		}
+		a.settleFirst(rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED,
+			"this requires rules of version %d; see 'muster cluster upgrade-check'", needed))
+	}
+}
+
+// reportsOf divides changes into a report of the member itself, and reports about its ranks.
+func reportsOf(changes []actorChange) (own *musterv1.ProcReport, ranks []*musterv1.ProcReport) {
+	own = &musterv1.ProcReport{}
+	for _, change := range changes {
+		report := own
+		if change.rank != nil {
+			report = &musterv1.ProcReport{Proc: change.rank.proc(), HeldOrder: change.rank.Number}
+			ranks = append(ranks, report)
+		}
+		if change.isRecovery() {
+			report.RecoveredActors = append(report.RecoveredActors, change.actor)
+		} else {
+			report.FailedActors = append(report.FailedActors, change.actor)
+		}
+	}
+	return own, ranks
+}
