@@ -6,8 +6,8 @@
 // TestCompatible takes the tree of each release from the git history, and runs two tools:
 //
 //	protocol  buf breaking on proto/, for calls and stored records: wire, JSON names, generated code
-//	go        apidiff on every importable package outside cmd and deploy, which it finds by itself;
-//	          go_names_test.go has the few differences that break no promise
+//	go        apidiff on every importable package outside cmd and deploy, which it finds by itself,
+//	          and on cmd/mustertest; go_names_test.go has the few differences that break no promise
 //
 // # Lists
 //

@@ -14,6 +14,9 @@ import (
 // unpromisedDirs are the directories at the top of a tree whose packages may change.
 var unpromisedDirs = []string{"cmd", "deploy"}
 
+// testCluster is promised although it is in cmd. It must be there to import cmd/internal/node.
+const testCluster = "cmd/mustertest"
+
 // raisedVersion matches the report of a constant whose meaning is "the newest version".
 var raisedVersion = regexp.MustCompile(`^\./(fsm\.MachineVersion|transport/version\.Current): value changed from \d+ to \d+$`)
 
@@ -76,5 +79,30 @@ func promisedPart(t *testing.T, tree string) string {
 			tool(t, tree, "cp", "-R", name, dir)
 		}
 	}
+	if _, err := os.Stat(filepath.Join(tree, testCluster)); err == nil { // Older releases lack it.
+		copyWithImports(t, tree, testCluster, dir)
+	}
 	return dir
+}
+
+// copyWithImports copies a package in cmd to dir, with the packages in cmd that it depends on.
+func copyWithImports(t *testing.T, tree, pkg, dir string) {
+	for _, imported := range lines(tool(t, tree, "go", "list", "-deps", "./"+pkg)) {
+		if path := strings.TrimPrefix(imported, "muster/"); strings.HasPrefix(path, "cmd/") {
+			parent := filepath.Join(dir, filepath.Dir(path))
+			require.NoError(t, os.MkdirAll(parent, 0o755))
+			tool(t, tree, "cp", "-R", path, parent)
+		}
+	}
+}
+
+func TestPromisedPart_HasOnlyTheTestClusterOfCmd(t *testing.T) {
+	tree, err := filepath.Abs("../../..")
+	require.NoError(t, err)
+	dir := promisedPart(t, tree)
+	tool(t, dir, "go", "list", "-deps", "./"+testCluster) // fails if an import is missing
+	importable := slices.DeleteFunc(lines(tool(t, dir, "go", "list", "./cmd/...")), func(pkg string) bool {
+		return strings.Contains(pkg, "/internal/")
+	})
+	require.Equal(t, []string{"muster/" + testCluster}, importable)
 }

@@ -57,7 +57,7 @@ var serverParts = []string{"raftnode", "system", "transport/server", "transport/
 
 // equipment serves tests alone.
 var equipment = []string{
-	"cmd/testing/**", sys + "exe/exetest", "fsm/fsmtest", "raftnode/raftnodetest", "transport/tlsconf/tlsconftest", "testing/**", "github.com/stretchr/**",
+	"cmd/testing/**", "cmd/mustertest", sys + "exe/exetest", "fsm/fsmtest", "raftnode/raftnodetest", "transport/tlsconf/tlsconftest", "testing/**", "github.com/stretchr/**",
 }
 
 // command returns the rule for a package of the command line. Each may parse, call and print.
@@ -173,6 +173,14 @@ var rules = []rule{
 	},
 	{packages: []string{sys + "atomicfile", sys + "pythonpath", in + "console", "system/output/bounds"}, may: []string{"std"}},
 
+	// The tests of users import this. It has no agent, since that needs the keeper's binary.
+	{
+		packages: []string{"cmd/mustertest"},
+		may: []string{
+			in + "node", "fsm", "proto/muster/v1", "raftnode/peers", "raftnode/storage", "system/archives",
+			"transport/client", "transport/tlsconf", hclog, hraft, protobuf, "std",
+		},
+	},
 	// These run servers and agents in one process.
 	{
 		packages: []string{"cmd/testing/e2e/inprocess", "cmd/testing/e2e/simulation"},
@@ -452,6 +460,15 @@ func TestImports_AgentContainsNoServer(t *testing.T) {
 	require.Contains(t, reached, "muster/fsm/id")
 	require.NotContains(t, reached, "muster/fsm")
 	require.NotContains(t, reached, "muster/raftnode")
+}
+
+// TestImports_MustertestNeedsNoKeeper: a user's checkout lacks the binary that the keeper embeds.
+func TestImports_MustertestNeedsNoKeeper(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", module+"/cmd/mustertest").Output()
+	require.NoError(t, err)
+	reached := strings.Fields(string(out))
+	require.Contains(t, reached, module+"/"+in+"node")
+	require.NotContains(t, reached, module+"/"+child+"keeper")
 }
 
 // TestImports_BinaryContainsNoEquipment reads the files for all systems. It ends at libraries,

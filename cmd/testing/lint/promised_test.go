@@ -8,9 +8,11 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// forUsers are the packages that other modules can import, apart from those in cmd and deploy.
+// forUsers are the packages that other modules can import. In cmd and deploy, only those listed
+// here count.
 // Each release promises all their exported names, so add only a package that is meant for users.
 var forUsers = []string{
+	"cmd/mustertest",
 	"fsm", "fsm/fsmtest", "fsm/id",
 	"proto/earlier", "proto/muster/v1", "proto/muster/v1/musterv1grpc",
 	"raftnode", "raftnode/peers", "raftnode/raftnodetest", "raftnode/storage",
@@ -24,6 +26,9 @@ var forUsers = []string{
 // isPromised reports whether the next release would promise the exported names of a package.
 func isPromised(pkg string) bool {
 	isInternal := slices.Contains(strings.Split(pkg, "/"), "internal")
+	if match("cmd/mustertest/**", pkg) {
+		return !isInternal
+	}
 	return !isInternal && !match("cmd/**", pkg) && !match("deploy/**", pkg)
 }
 
@@ -45,6 +50,7 @@ func TestPackages_AreInternalOrForUsers_Snippets(t *testing.T) {
 	for pkg, want := range map[string]bool{
 		"system/new": true, "new": true, ".": true, "system/internals": true, "cmdline": true, "system/cmd": true,
 		"internal/new": false, "system/internal": false, "system/internal/new": false, "cmd/new": false, "deploy/new": false,
+		"cmd/mustertest": true, "cmd/mustertest/new": true, "cmd/mustertest/internal/new": false,
 	} {
 		assert.Equal(t, want, isPromised(pkg), pkg)
 	}
