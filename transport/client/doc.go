@@ -1,4 +1,14 @@
-// Package client is the Go SDK. A program joins a world with it, and a tool operates a cluster.
+// Package client is the Go SDK for Muster. Programs use it to join a world, to run the ranks of a
+// world as a host, and to operate a cluster.
+//
+// [New] returns a [Client], which finds the leader and follows it through failovers. A process
+// usually needs only one. In a program that Muster has started, an empty [Config] and an empty
+// [MemberConfig] are enough, because the SDK reads the rest from environment variables.
+//
+// # Members
+//
+// A world is a named group of processes, each of which has a rank. [Client.Join] makes the calling
+// program a [Member] that holds one rank:
 //
 //	muster, err := client.New(client.Config{Servers: []string{"127.0.0.1:7380"}})
 //	if err != nil {
@@ -12,25 +22,52 @@
 //	<-me.Done() // the member was asked to stop, or its world has ended
 //	return me.Err()
 //
-// A [Member] reports to the leader until it ends. It follows leader changes, and joins again if the
-// cluster took it for dead. [Member.Post] sends small messages to other members. [Member.Resolve]
-// returns their addresses and keeps them up to date.
+// The member sends heartbeats in the background. If the cluster receives none for the duration of
+// the lease, the member expires. If its process is still running, it then joins again as a new
+// incarnation of the same rank. End a member with [Member.Complete], [Member.Fail] or
+// [Member.Leave]. To clean up when the cluster stops the member, set the Handler of its
+// MemberConfig.
 //
-// [Client.Cluster] returns the calls of operators: create, watch, explain and stop worlds, and
-// configure the cluster. Each call is retried with the same request id until a server answers or
-// its context ends, so give each context a deadline.
+// # Actors and messages
 //
-// Errors of calls are of type [*Error]. [RefusalOf] returns the reason that a server gave, and
-// [OutcomeUnknown] reports whether the request may have been applied all the same.
+// An actor is a named message handler within a member, with an address such as "train[1].loader".
+// Register actors in MemberConfig.Actors or with [Member.Handle], and send small messages to them
+// with [Member.Post]. For bulk data, connect directly to the address from [Member.Resolve].
+//
+// [Member.ReportFailure] marks an actor as failed, which makes its world Unhealthy.
+// [Member.ReportRecovery] clears that mark.
+//
+// # Hosts
+//
+// A host is a member that runs ranks for the cluster. Most clusters use only "muster host". To run
+// ranks in your own way, for example as goroutines, join with a [HostHandler] in MemberConfig.Host.
+//
+// A world without a program gets only the hosts that name it in the Worlds of MemberConfig.Offer.
+// Other hosts stay idle, and the world stays Starting.
+//
+// # Operating a cluster
+//
+// [Client.Cluster] returns the API that the command line uses. For example, [Cluster.UpsertWorld]
+// creates a world, [Cluster.WaitWorld] waits for it, [Cluster.Explain] explains its status, and
+// [Cluster.Stop] stops it. [Cluster.Watch] streams events, and [RanksOf] decodes their ranks.
+// [Cluster.SaveState] and [Cluster.RestoreState] back up and restore the cluster's state.
+//
+// # Retries and errors
+//
+// A call is retried with the same request id until a server answers or its context ends, so give
+// each context a deadline. A failed call returns an [*Error]. [RefusalOf] returns the reason that
+// the server gave, and [OutcomeUnknown] reports whether the request may have been applied anyway.
 //
 // Everything exported is safe for concurrent use unless its comment says otherwise.
 //
+// # Testing
+//
+// Package [muster/cmd/mustertest] starts a real cluster inside a test. For a complete example, see
+// deploy/docs/guides/actors.md.
+//
 // # Files
 //
-// The package also contains the protocol of the agent, which runs ranks on a host. The names of its
-// files begin with "host". Users of the SDK need nothing that those files declare, such as
-// [HostHandler], [Rank] and [Command]. They also leave the fields of [MemberConfig] for hosts
-// empty.
+// This section is for contributors. The names of the files that implement a host begin with "host".
 //
 // For users of the SDK:
 //
@@ -42,11 +79,12 @@
 //	access.go, statefile.go          identities and secrets; saves and restores
 //	environment.go, ulimits.go       what a job inherits from its submitter
 //	post.go, postbox.go, inbox.go    messages between members
+//	actors.go                        failures and recoveries of actors
 //	resolve.go                       the addresses of other members
 //	stop.go                          how a member stops its program
 //	progress_file.go, parked.go      a program's steps, phases and standby
 //
-// For the agent:
+// For hosts:
 //
 //	host.go, host_rank.go            the handler, its orders, and the runs of ranks
 //	host_session.go                  what only a host sends and receives
