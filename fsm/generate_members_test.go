@@ -80,24 +80,30 @@ func (g *generator) report() *musterv1.ReportBatch {
 		r := &musterv1.ProcReport{Proc: g.ref()}
 		if g.rng.IntN(4) == 0 {
 			r.FailedActors = g.failedActors()
-		} else if r.Proc.GetIncarnation()%2 == 0 {
-			r.RecoveredActors = g.listedActors(r.Proc)
 		}
 		b.Reports = append(b.Reports, r)
+		if len(r.FailedActors) > 0 && g.State.Number()%2 == 0 { // some of them recover at once
+			b.Reports = append(b.Reports, &musterv1.ProcReport{Proc: r.Proc, RecoveredActors: r.FailedActors[:1]})
+		}
 	}
 	if g.rng.IntN(6) == 0 {
 		run := g.run()
 		b.Reports = append(b.Reports, &musterv1.ProcReport{Proc: run.Proc, HeldOrder: run.Order})
 	}
+	if g.State.Number()%4 == 0 {
+		b.Reports = append(b.Reports, g.recoveries(b.Groups[0].Ranks.World)...)
+	}
 	return b
 }
 
-// listedActors returns the failed actors that the state lists for a member.
-func (g *generator) listedActors(p *musterv1.ProcRef) []*musterv1.FailedActor {
-	if r, _ := g.State.Explain(fsm.Rights{}, &musterv1.ExplainRequest{World: p.GetWorld(), Rank: p.GetRank(), OneRank: true}); len(r.GetProcs()) > 0 {
-		return r.Procs[0].FailedActors
+// recoveries returns reports in which all failed actors of a world recover.
+func (g *generator) recoveries(world string) (reports []*musterv1.ProcReport) {
+	for _, p := range g.State.Supervision(world, false).Answer().GetProcs() {
+		if len(p.FailedActors) > 0 {
+			reports = append(reports, &musterv1.ProcReport{Proc: p.Proc, RecoveredActors: p.FailedActors})
+		}
 	}
-	return nil
+	return reports
 }
 
 // failedActors returns one failed actor, or enough to exceed the limit after a few reports.
