@@ -37,7 +37,7 @@ contents:
   - {dst: /usr/share/muster, type: dir}
   - {src: release/LICENSE, dst: /usr/share/muster/LICENSE}
   - {src: release/THIRD_PARTY_NOTICES, dst: /usr/share/muster/THIRD_PARTY_NOTICES}
-  - {src: release/README.md, dst: /usr/share/muster/README.md}
+  - {src: release/*.md, dst: /usr/share/muster/}
   - {src: release/deploy, dst: /usr/share/muster/deploy, type: tree}
   - {src: release/.github, dst: /usr/share/muster/.github, type: tree}
   - {src: release/proto, dst: /usr/share/muster/proto, type: tree}

@@ -12,5 +12,5 @@ if is_running muster-host; then
 	echo "The agent still runs the old binary. After the servers are upgraded, run: systemctl reload muster-host"
 fi
 if ! is_running muster-server && ! is_running muster-host; then
-	echo "Continue with 'muster setup server' or 'muster setup host': see /usr/share/muster/deploy/docs/guides/install.md."
+	echo "Continue with 'muster setup server' or 'muster setup host'. The manual is in /usr/share/muster/deploy/docs."
 fi

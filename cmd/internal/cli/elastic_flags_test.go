@@ -27,7 +27,7 @@ func TestElastic_Flags(t *testing.T) {
 		require.Equal(t, []uint32{16}, f.upserted.Spec.Shape.Dims)
 	}
 	for command, want := range map[string]string{
-		create + "--procs 4:2 -- p":                                  "give 2:4",
+		create + "--procs 4:2 -- p":                                  "use 2:4",
 		create + "--procs 2: -- p":                                   "MIN:MAX",
 		create + "--procs 1:2:3 -- p":                                "MIN:MAX",
 		create + "--procs 0:2 -- p":                                  "at least 1",

@@ -295,7 +295,7 @@ func TestSubmit_DryRun(t *testing.T) {
 	t.Setenv("KEY", "hunter2")
 	const private = " --servers 127.0.0.1:1 --secret-env KEY --export ALL,B=hunter2 --notify https://example.org/hunter2 -- python3 trial.py"
 	for flags, want := range map[string]string{
-		"--procs 2":                    `(?s)^Job: +trial-NUMBER\nShape: +2\n.*Environment: +that of.*Secret variable: +KEY\n`,
+		"--procs 2":                    `(?s)^Job: +trial-NUMBER\nShape: +2\n.*Environment: +the submitter's.*Secret variable: +KEY\n`,
 		"-a 5-9:2,1,3%2 --after-any x": `(?s)^Job: +trial-NUMBER\nArray: +1-9:2, at most 2 at once\nTasks: +5\nAfter: +x \(any end\)\nEnvironment: .*Role: +main\n`,
 		"-o json":                      `"environment": \{\s+"variables": ""`,
 		"-o json --after x":            `"environment": \{\s+"variables": ""`,

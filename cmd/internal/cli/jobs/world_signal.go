@@ -20,7 +20,7 @@ func newWorldSignal(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "signal WORLD|WORLD/RANK SIGNAL",
 		Short: "Send a signal to the programs of a world",
-		Long: `Send a signal to the programs that the hosts run for a world, or to the program of a single rank.
+		Long: `Send a signal to all ranks of a world, or to one rank. Only ranks that a host started receive it.
 Each program receives the signal at most once. If some programs do not receive it, the command lists
 their ranks and fails.` + worldsHelp,
 		Example: `  muster world signal train USR1
