@@ -78,7 +78,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`\bafter log entry \d+ of \d+`), "after log entry 1024 of 1026"},
 	{regexp.MustCompile(`\bwith entry \d+`), "with entry 1026"},
 	{regexp.MustCompile(`\bLog entries after \d+ \(\d+ in all\)`), "Log entries after 1024 (2 in all)"},
-	{regexp.MustCompile(` \(after \d+ attempts\)`), ""},                                 // depends on the server that was asked first
+	{regexp.MustCompile(` \(after \d+ attempts\)`), ""},                             // depends on the server that was asked first
 	{regexp.MustCompile(`(?m)^note: the leader cannot write to its log: .*\n`), ""}, // a busy disk
 	{regexp.MustCompile(`\bgo1\.\d+[a-z0-9.]*`), "go1.26"},
 	{regexp.MustCompile(`, commit [0-9a-f]{8}(\.dirty)?|  "commit": "[0-9a-f]{8}(\.dirty)?",\n`), ""}, // not every build has one

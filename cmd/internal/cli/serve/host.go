@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -42,8 +43,21 @@ type hostFlags struct {
 	orphanTimeout time.Duration
 }
 
-func NewHost(c *base.Globals) *cobra.Command {
+func NewHost(c *base.Globals) *cobra.Command { return (&hostFlags{}).command(c) }
+
+// HostFlags returns a command with the agent's flags, and a check of their values. The check does
+// not look at the machine, so the agent may still reject them.
+func HostFlags() (cmd *cobra.Command, check func() error) {
 	f := &hostFlags{}
+	cmd = f.command(&base.Globals{})
+	return cmd, func() error {
+		_, labelErr := parse.Labels("--label", f.labels)
+		_, orphanErr := f.parseOrphan()
+		return cmp.Or(f.checkOffer(cmd), f.checkWorlds(), f.checkHealth(), labelErr, orphanErr)
+	}
+}
+
+func (f *hostFlags) command(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "host",
 		Short: "Run the agent that makes this machine a host",
@@ -68,14 +82,8 @@ immediately.`,
 		Args:    cobra.NoArgs,
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if f.slots == 0 && cmd.Flags().Changed("slots") {
-				return parse.Usagef("--slots 0: give at least 1; to stop scheduling on a host, use 'muster cordon'")
-			}
-			if f.cpus == 0 && cmd.Flags().Changed("cpus") {
-				return parse.Usagef("--cpus 0: give more than 0, or omit the flag to offer this machine's CPUs")
-			}
-			if f.memory == 0 && cmd.Flags().Changed("memory") {
-				return parse.Usagef("--memory 0: give more than 0, or omit the flag to offer this machine's memory")
+			if err := f.checkOffer(cmd); err != nil {
+				return err
 			}
 			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},
@@ -128,6 +136,20 @@ immediately.`,
 	f.register(cmd, "info", "time that ranks have to exit when the agent itself stops them, for example after SIGTERM; "+
 		"unlike a world's --grace, it does not apply when the cluster stops them (default: the world's grace period)")
 	return cmd
+}
+
+// checkOffer rejects a host that would offer nothing.
+func (f *hostFlags) checkOffer(cmd *cobra.Command) error {
+	if f.slots == 0 && cmd.Flags().Changed("slots") {
+		return parse.Usagef("--slots 0: give at least 1; to stop scheduling on a host, use 'muster cordon'")
+	}
+	if f.cpus == 0 && cmd.Flags().Changed("cpus") {
+		return parse.Usagef("--cpus 0: give more than 0, or omit the flag to offer this machine's CPUs")
+	}
+	if f.memory == 0 && cmd.Flags().Changed("memory") {
+		return parse.Usagef("--memory 0: give more than 0, or omit the flag to offer this machine's memory")
+	}
+	return nil
 }
 
 func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log io.Writer) error {

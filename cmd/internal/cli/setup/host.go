@@ -37,7 +37,8 @@ const flagsLine = `^` + flagsVariable + `=((?:.*\\\n)*.*)\n`
 
 type hostRun struct {
 	run
-	agent *cobra.Command // has the values of the flags after "--"
+	agent       *cobra.Command // has the values of the flags after "--"
+	hasNewToken bool
 }
 
 func newHost(c *base.Globals, m machine) *cobra.Command {
@@ -96,18 +97,22 @@ func (r *hostRun) setUp() error {
 	if err != nil {
 		return err
 	}
-	r.suggestNext(wasRunning && len(changes) > 0)
+	r.suggestNext(wasRunning, len(changes) > 0)
 	return nil
 }
 
 // wanted returns the assignment of flagsVariable, or nothing if the command line has no "--".
 func (r *hostRun) wanted() ([]setting, error) {
-	r.agent = serve.NewHost(&base.Globals{})
+	agent, check := serve.HostFlags()
+	r.agent = agent
 	if _, err := r.serviceFlags(r.agent, "login", "state-dir"); err != nil {
 		return nil, err
 	}
 	if strings.ContainsFunc(strings.Join(r.serviceArgs, ""), unicode.IsControl) {
 		return nil, parse.Usagef("after --: a value contains a line break or another control character; put a long --check into a script")
+	}
+	if err := check(); err != nil {
+		return nil, err
 	}
 	if r.cmd.ArgsLenAtDash() < 0 {
 		return nil, nil
@@ -176,6 +181,7 @@ func (r *hostRun) logIn(access client.Config, hasToken bool) error {
 	if err != nil {
 		return err
 	}
+	r.hasNewToken = true
 	r.did("Logged in as %s.", answer.GetName())
 	if answer.GetGrant().GetRole() != musterv1.Grant_ROLE_HOST {
 		r.c.Warn("the invitation was not created with --role host; revoke it, and repeat this command with the invitation of a host")
@@ -207,7 +213,8 @@ func (r *hostRun) identity(ctx context.Context, access client.Config) (string, e
 
 // deleteInvitation deletes the default invitation, with which other machines could still join.
 func (r *hostRun) deleteInvitation() error {
-	if r.source != "" || !r.has(defaultInvitation) {
+	source, _ := filepath.Abs(cmp.Or(r.source, r.path(defaultInvitation))) // An error keeps the file.
+	if source != r.path(defaultInvitation) || !r.has(defaultInvitation) {
 		return nil
 	}
 	if err := os.Remove(r.path(defaultInvitation)); err != nil {
@@ -217,11 +224,14 @@ func (r *hostRun) deleteInvitation() error {
 	return nil
 }
 
-func (r *hostRun) suggestNext(needsRestart bool) {
-	if needsRestart {
+func (r *hostRun) suggestNext(wasRunning, hasNewFlags bool) {
+	switch {
+	case wasRunning && hasNewFlags:
 		r.suggest("Drain this host, since a restart stops its jobs. Then apply the changes: systemctl restart %s", r.unit)
-		return
+	case wasRunning && r.hasNewToken:
+		r.suggest("Make the agent use its new token: systemctl reload %s", r.unit)
+	default:
+		r.suggest("On a server, list the hosts: muster hosts")
+		r.suggest("On a server, run a job: muster submit --wait -- hostname")
 	}
-	r.suggest("On a server, list the hosts: muster hosts")
-	r.suggest("On a server, run a job: muster submit --wait -- hostname")
 }

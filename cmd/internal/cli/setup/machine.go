@@ -39,9 +39,16 @@ func lookUpUser(name string) (*syscall.Credential, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; install Muster again, which creates it", err)
 	}
-	uid, uidErr := strconv.ParseUint(found.Uid, 10, 32)
-	gid, gidErr := strconv.ParseUint(found.Gid, 10, 32)
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, errors.Join(uidErr, gidErr)
+	groups, _ := found.GroupIds() // After an error, the check only has fewer rights.
+	var ids []uint32
+	for _, text := range append([]string{found.Uid, found.Gid}, groups...) {
+		id, err := strconv.ParseUint(text, 10, 32)
+		if err != nil {
+			return nil, fmt.Errorf("user %s: %w", name, err)
+		}
+		ids = append(ids, uint32(id))
+	}
+	return &syscall.Credential{Uid: ids[0], Gid: ids[1], Groups: ids[2:]}, nil
 }
 
 func execute(ctx context.Context, as *syscall.Credential, command ...string) (string, error) {

@@ -2,31 +2,28 @@ package setup
 
 import (
 	"cmp"
-	"fmt"
 	"net"
-	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/cli/serve"
 	"muster/cmd/internal/parse"
-	"muster/transport/smallfile"
 )
 
 const (
-	serverConfig = "/etc/muster/server.yaml"
-	serverUser   = "muster"
+	serverConfig    = "/etc/muster/server.yaml"
+	serverVariables = "/etc/muster/server.env"
+	serverUser      = "muster"
 )
 
 type serverRun struct {
 	run
 	node, peers, join string
+	port              string // of this server in peers
 }
 
 func newServer(c *base.Globals, m machine) *cobra.Command {
@@ -73,7 +70,7 @@ func (r *serverRun) setUp() error {
 	if !hasRun && r.peers == "" && r.join == "" {
 		return parse.Usagef("specify --peers for a new cluster, or --join to add this server to a running one")
 	}
-	changes := changesOf(current, wanted)
+	changes := changesOf(current, r.withListen(wanted, current["listen"]))
 	if err := r.permit(serverConfig, changes, hasRun); err != nil {
 		return err
 	}
@@ -87,6 +84,7 @@ func (r *serverRun) setUp() error {
 	if err := r.writeConfig(changes, owner); err != nil {
 		return err
 	}
+	r.warnOfUnit(changes)
 	wasRunning, err := r.start()
 	if err != nil {
 		return err
@@ -148,10 +146,25 @@ func (r *serverRun) asPeer() ([]setting, error) {
 	if r.node == "" && len(withOwnAddress) == 1 {
 		node = withOwnAddress[0]
 	}
-	if ports[node] == "" {
+	r.port = ports[node]
+	if r.port == "" {
 		return nil, parse.Usagef("--peers does not list this server, %q: add it, or name it with --node", node)
 	}
-	return []setting{{"node", node}, {"peers", strings.Join(entries, ",")}, {"join", ""}, {"listen", ":" + ports[node]}}, nil
+	return []setting{{"node", node}, {"peers", strings.Join(entries, ",")}, {"join", ""}}, nil
+}
+
+// withListen adds the setting that makes the server listen on its port in --peers, unless the
+// caller has set listen. It keeps the interface of the current value.
+func (r *serverRun) withListen(wanted []setting, current string) []setting {
+	isGiven := slices.ContainsFunc(wanted, func(s setting) bool { return s.key == "listen" })
+	if r.port == "" || isGiven || current == "" { // Without listen, the server uses its address in peers.
+		return wanted
+	}
+	host, _, err := net.SplitHostPort(current)
+	if err != nil { // The value has no port, so the server takes the port from peers.
+		return wanted
+	}
+	return append(wanted, setting{"listen", net.JoinHostPort(host, r.port)})
 }
 
 // isOwn reports whether host is the name or an IP address of this machine.
@@ -164,55 +177,6 @@ func (r *serverRun) isOwn(host string) bool {
 		network, ok := address.(*net.IPNet)
 		return ok && network.IP.Equal(net.ParseIP(host))
 	})
-}
-
-func readServerConfig(path string) (map[string]string, error) {
-	entries, err := parse.YAMLMapping(path)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w", path, err)
-	}
-	values := map[string]string{}
-	for pair := range slices.Chunk(entries, 2) {
-		values[parse.OptionName(pair[0].Value)], _ = parse.FlagText(pair[1]) // The check reports a wrong value.
-	}
-	return values, nil
-}
-
-// writeConfig applies the changes to the file, if the server would start with the result.
-func (r *serverRun) writeConfig(changes []change, owner *syscall.Credential) error {
-	check := func(path string) error {
-		out, err := r.execute(r.cmd.Context(), owner, ownBinary, "server", "--config", path, "--check")
-		if err != nil {
-			return fmt.Errorf("the configuration failed its check, so %s is unchanged: %w\n%s",
-				serverConfig, err, strings.ReplaceAll(strings.TrimSpace(out), path, serverConfig))
-		}
-		return nil
-	}
-	text, err := smallfile.Read(r.path(serverConfig))
-	if err != nil {
-		return err
-	}
-	for _, c := range changes {
-		text = withYAML(text, c.setting)
-	}
-	if len(changes) == 0 {
-		err = check(r.path(serverConfig))
-	} else {
-		err = r.replace(serverConfig, text, check)
-	}
-	if err == nil {
-		r.report(serverConfig, changes)
-	}
-	return err
-}
-
-// withYAML replaces a top-level key of a YAML text, with the indented lines and items below it.
-func withYAML(text string, s setting) string {
-	var entry []byte
-	if s.value != "" {
-		entry, _ = yaml.Marshal(map[string]string{s.key: s.value}) // strings always marshal
-	}
-	return withEntry(text, `^`+regexp.QuoteMeta(s.key)+` *:.*\n(?:[ -].*\n)*`, string(entry))
 }
 
 func (r *serverRun) suggestNext(needsRestart bool) {

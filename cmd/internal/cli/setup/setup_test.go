@@ -23,6 +23,15 @@ import (
 
 const threePeers = "n1=192.0.2.1:7380,n2=192.0.2.2:7380,n3=192.0.2.3:7380"
 
+func TestMain(m *testing.M) {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "MUSTER_") {
+			_ = os.Unsetenv(name)
+		}
+	}
+	os.Exit(m.Run())
+}
+
 // An installation is a directory with the files of configure.sh, and a mock of systemd.
 type installation struct {
 	machine
@@ -73,6 +82,7 @@ func (i *installation) mock(_ context.Context, as *syscall.Credential, command .
 
 func (i *installation) write(name, text string) {
 	require.NoError(i.t, os.WriteFile(i.path(name), []byte(text), 0o640))
+	require.NoError(i.t, os.Chmod(i.path(name), 0o640)) // whatever the umask is
 }
 
 func (i *installation) read(name string) string {
@@ -95,7 +105,7 @@ func runCommand(ctx context.Context, c *base.Globals, cmd *cobra.Command, stdin 
 	root.SetArgs(append([]string{cmd.Name(), "--timeout", "2m"}, args...))
 	root.SetIn(strings.NewReader(stdin))
 	root.SetOut(&out)
-	root.SetErr(&bytes.Buffer{})
+	root.SetErr(&out)
 	err := root.ExecuteContext(ctx)
 	return out.String(), err
 }
@@ -177,6 +187,16 @@ func TestServer_OverwritesNothingSilently(t *testing.T) {
 	require.Contains(t, i.read(serverConfig), "\nlog-level: debug # mine\n")
 }
 
+func TestServer_RespectsTheUnitAndTheInterface(t *testing.T) {
+	i := install(t)
+	i.write(defaultSecret, tlsconf.NewSecret().Text())
+	require.NotContains(t, i.must("server --peers "+threePeers+" -- --listen 192.0.2.2:1 --save-dir /var/backups/muster/a"), "warning")
+	i.write(serverVariables, "MUSTER_LEASE=1m")
+	out := i.must("server --peers " + threePeers + " -- --save-dir /var/backups/muster2")
+	require.Regexp(t, `(?s)/var/backups/muster2 .*ReadWritePaths=.*server.env override`, out)
+	require.Equal(t, "192.0.2.2:7380", i.settings()["listen"])
+}
+
 func TestServer_ReportsWhatHasFailed(t *testing.T) {
 	i := install(t)
 	line := "server --peers " + threePeers
@@ -210,6 +230,8 @@ func TestSetup_RejectsBadInput(t *testing.T) {
 		"server --join a -- --lease soon":          "--lease",
 		"host":                                     "no invitation",
 		"host -- --fence-gpu":                      "unknown flag",
+		"host -- --slots 0":                        "--slots 0",
+		"host -- --orphan never":                   "--orphan",
 		"host -- --login x":                        "not allowed",
 		"host -- pool.invitation":                  "put the file before",
 		"host -- --check true\nEXTRA_VARIABLE=yes": "line break",
@@ -236,7 +258,8 @@ func TestHost_LogsInOnceAndKeepsItsFlags(t *testing.T) {
 		c.Access.Keys = cfg.Keys
 		out, err := runCommand(t.Context(), c, admin.NewAccess(c), "", append(args, "--servers", cfg.Servers[0])...)
 		require.NoError(t, err)
-		return out
+		lines := strings.Split(strings.TrimSpace(out), "\n")
+		return lines[len(lines)-1] // An invitation follows its instructions.
 	}
 	i.write(defaultInvitation, access("add", "pool", "--role", "host", "--uses", "2"))
 	const line = "host -- --label partition=gpu --machine m"
@@ -255,7 +278,7 @@ func TestHost_LogsInOnceAndKeepsItsFlags(t *testing.T) {
 	access("revoke", "pool/m")
 	require.True(t, client.Denied(i.refuses("host", "cannot use the token")))
 	i.stdin = access("add", "other", "--role", "host")
-	require.Contains(t, i.must("host -"), "Logged in as other.")
+	require.Regexp(t, `(?s)Logged in as other.*systemctl reload muster-host`, i.must("host -"))
 }
 
 func TestQuoteForSystemd(t *testing.T) {

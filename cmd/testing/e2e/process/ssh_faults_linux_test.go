@@ -70,7 +70,7 @@ func TestSSH_OutlivesLeaders(t *testing.T) {
 	shell.press("exit $kept\r")
 	shell.ends(43, "")
 	requireChecksum(t, proxy.Direct, address)
-	require.NotContains(t, forward.Log(), "waits")
+	require.NotContains(t, forward.Log(), "waiting to forward")
 }
 
 // TestForward_LeavesALostHost: a frozen agent closes no connection.

@@ -78,7 +78,7 @@ func TestUpload(t *testing.T) {
 		s.env = []string{"TMPDIR=" + temp}
 		require.NoError(t, os.Truncate(filepath.Join(s.dir, "train.sh"), 1<<30))
 		_, errs := s.exits(1, "submit", "--name", "refused", "--upload", ".", "--", "true")
-		require.Contains(t, errs, `the cluster accepts 256 MiB; the largest are "train.sh" (1 GiB)`)
+		require.Contains(t, errs, `the cluster accepts at most 256 MiB; the largest are "train.sh" (1 GiB)`)
 		require.NotContains(t, c.must("world", "list"), "refused")
 		s.write("train.sh", "true")
 		s.upload("refused", "--wait")

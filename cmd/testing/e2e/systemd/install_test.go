@@ -121,10 +121,10 @@ func TestPackage_RemovalKeepsTheData(t *testing.T) {
 
 	refusal, ok := m.try(installPackage)
 	require.False(t, ok, refusal)
-	remedy := regexp.MustCompile(`(?m)^  (systemctl|rm) .*`).FindAllString(refusal, -1)
-	require.Len(t, remedy, 2, refusal)
+	remedy := regexp.MustCompile(`(?m)^  (systemctl|rm|ln) .*`).FindAllString(refusal, -1)
+	require.Len(t, remedy, 3, refusal)
 	m.run(strings.Join(remedy, "\n"))
-	m.run(installPackage)
+	m.run(installPackage + "; /usr/local/bin/sinfo --version")
 	m.run("muster setup server")
 	m.run(strings.Replace(setUpHost, " -- ", " --force -- ", 1))
 	m.run(as("ann", "muster submit --wait --needs limits -- true"))
