@@ -27,7 +27,7 @@ type Dependency struct{ Kind, Job string }
 // ParseDependencies reads a list such as "afterok:7:8,singleton".
 func ParseDependencies(list string) (all []Dependency, _ error) {
 	if strings.Contains(list, "?") {
-		return nil, errors.New("Muster does not support ?, since a job waits for all its dependencies: join them with a comma")
+		return nil, errors.New("? is not supported, since a job waits for all its dependencies: join them with a comma")
 	}
 	isID := regexp.MustCompile(`^\d+(_\d+)?$`).MatchString
 	for item := range strings.FieldsFuncSeq(strings.ToLower(list), func(r rune) bool { return r == ',' }) {
