@@ -5,7 +5,7 @@ import "github.com/stretchr/testify/require"
 // access records how a colleague and a host come and go.
 func (s *session) access() {
 	s.command("whoami")
-	s.prose("A user who can read the cluster's secret needs no login. " +
+	s.prose("If you can read the cluster's secret, you do not need to log in.\n" +
 		"[Control access](../../guides/security.md) explains identities and roles.")
 	s.runs("muster whoami")
 
@@ -13,13 +13,13 @@ func (s *session) access() {
 	s.runs("muster access add ann --role reader > ann.invitation")
 	s.runs("muster access add gpu --role host --uses 100 > gpu.invitation")
 	s.hidden(func() { s.runs("cp gpu.invitation /srv") })
-	s.prose("On a machine with a copy of the second invitation:")
+	s.prose("To add a host, copy `gpu.invitation` to the machine, and start the agent there:")
 	const line = "muster host --login /srv/gpu.invitation --machine node-7 --state-dir /var/lib/muster/7"
 	host, _ := s.launch(line, "joined")
 	s.record(line+" &", "")
 
 	s.command("login")
-	s.prose("The invitation is for a reader, who may not stop worlds:")
+	s.prose("This invitation grants the `reader` role, which is not allowed to stop worlds:")
 	s.runs("muster login ann.invitation")
 	s.exits(1, "muster world stop train")
 	s.command("logout")
@@ -32,7 +32,7 @@ func (s *session) access() {
 	require.Equal(s.t, 1, host.Ended())
 	s.runs("muster access revoke ann")
 	s.runs("muster access revoke gpu")
-	s.prose("`muster watch --access --from 1` prints these changes.")
+	s.prose("To see a record of these changes, run `muster watch --access --from 1`.")
 	s.command("access ca")
 	s.runs("muster access ca > ca.pem")
 	s.command("cluster secure")

@@ -51,7 +51,7 @@ func commandPages(recorded recordings) map[string]string {
 const pageFoot = `---
 
 [All commands](../commands.md) · [Global flags](../commands.md#global-flags) ·
-[Exit codes](../commands.md#exit-codes) · [The cluster of the examples](../commands.md#about-the-examples)
+[Exit codes](../commands.md#exit-codes) · [About the examples](../commands.md#about-the-examples)
 `
 
 // subcommands returns the visible commands directly below cmd, sorted by name.
@@ -206,14 +206,14 @@ func indexPage(root *cobra.Command) string {
 	}
 	codes := markdownTable([]string{"code", "meaning"}, [][]string{
 		{fmt.Sprint(base.ExitDone), "success"},
-		{fmt.Sprint(base.ExitFailed), "failure: the command was refused, or a world or rank failed"},
+		{fmt.Sprint(base.ExitFailed), "failure: the request was rejected, or a world or rank failed"},
 		{fmt.Sprint(base.ExitUsage), "usage error"},
-		{fmt.Sprint(base.ExitNoAnswer), "no server answered"},
+		{fmt.Sprint(base.ExitNoAnswer), "no server responded"},
 		{fmt.Sprint(base.ExitTimeout), "timeout"},
-		{fmt.Sprint(base.ExitDiskHangs), "the disk of this server hangs"},
-		{fmt.Sprint(base.ExitHostFault), "`muster run`: a machine was at fault and not the program, so the job may succeed elsewhere. " +
-			"`muster exec`: the command was cut off"},
-		{fmt.Sprint(base.ExitTimeLimit), "`muster run`: the job has reached its time limit"},
+		{fmt.Sprint(base.ExitDiskHangs), "`muster server`: the server's disk stopped responding"},
+		{fmt.Sprint(base.ExitHostFault), "`muster run`: the failure was caused by a machine rather than by the program, " +
+			"so the job may succeed on other machines. `muster exec`: the rank, its host or the connection to the cluster was lost"},
+		{fmt.Sprint(base.ExitTimeLimit), "`muster run`: the job reached its time limit"},
 	})
 	frame := strings.ReplaceAll(indexFrame, "'", "`")
 	return generatedNotice + fmt.Sprintf(frame, groups, flagTable(ownFlags(root)), codes, flagIndex(root))
@@ -222,34 +222,39 @@ func indexPage(root *cobra.Command) string {
 // indexFrame is the text around the tables of the index, with ' instead of backquotes.
 const indexFrame = `# Commands
 
-Each command links to its description, flags and examples; 'muster COMMAND --help' prints the same description.
-To look up a flag, go to the [index of flags](#index-of-flags). [Settings](settings.md) covers the timeouts and limits
-of a cluster, and the configuration file of a server.
+Each command below links to its description, flags and examples. 'muster COMMAND --help' prints the same description.
+To look up a flag, use the [index of flags](#index-of-flags). For cluster timeouts and limits, and for the server
+configuration file, see [Settings](settings.md).
 
 %s## Global flags
 
-Every command accepts these flags, and '--help' or '-h'. Most of them matter only to commands that call a cluster.
+Every command accepts the following flags, as well as '--help' or '-h'. Most of these flags affect only commands that
+connect to a cluster.
 
-%sCommands that wait for something, such as 'world wait', 'watch' and 'drain', apply the default of '--timeout' only to
-their first request. Give the flag to limit the wait.
+%sFor commands that wait, such as 'world wait', 'watch' and 'drain', the default value of '--timeout' applies only to
+the first request. To limit the total waiting time, specify '--timeout' explicitly.
 
-A duration is a number with a unit, such as '500ms', '1h30m' or '7d'. A flag of the type bool needs no value. A flag
-of the type stringArray may be repeated, and one of the type stringSlice also takes several values with commas.
-[Forms of values](input.md) has all forms of numbers, sizes, durations, addresses, labels and paths.
+A duration is a number with a unit, such as '500ms', '1h30m' or '7d'. A 'bool' flag does not require a value.
+You can repeat a 'stringArray' or 'stringSlice' flag to pass several values. A 'stringSlice' flag also accepts a
+comma-separated list. [Forms of values](input.md) describes the accepted formats for numbers, sizes, durations,
+addresses, labels and paths.
 
 ## Exit codes
 
-%sA command that a signal interrupts exits with 128 plus the number of the signal. [run](commands/run.md) passes on the
-exit code of a failed rank.
+%sIf a command is interrupted by a signal, its exit code is 128 plus the signal number. If a rank fails,
+['muster run'](commands/run.md) exits with the exit code of that rank.
 
 ## About the examples
 
-A test records the examples in one session with real processes. Its cluster has the servers n1, n2 and n3 on one
-machine, and the hosts node-a, node-b and node-c. [world create](commands/world.md#muster-world-create) shows the worlds
-train and grid. Ids, numbers and times are replaced; equal values stay equal.
+The examples are recorded by a test that runs the commands in sequence against a real cluster. The cluster has three
+servers ('n1', 'n2' and 'n3') on one machine, and three hosts ('node-a', 'node-b' and 'node-c'). The examples for
+['muster world create'](commands/world.md#muster-world-create) show how the worlds 'train' and 'grid' were created.
+IDs, numbers and times in the output are replaced with sample values. A value that appears more than once is replaced
+with the same sample value each time.
 
 ## Index of flags
 
-A flag with several meanings has a row for each. The page of a command also has the type and the default.
+If a flag means different things in different commands, the table has one row for each meaning. To find the type and
+default value of a flag, follow the link to the command.
 
 %s`

@@ -21,7 +21,7 @@ func (s *session) operateJobs() {
 	s.command("job list")
 	s.until("muster job list", matches(`rl +Live +0 +2 `))
 	s.command("address")
-	s.prose("The programs of a job can omit `--job`:")
+	s.prose("This example specifies `--job`, but a program that runs inside the job can omit the flag:")
 	s.runs("muster address trainer --job rl")
 	s.command("job get")
 	s.until("muster job get rl", matches(`rl-rollout-0 .* Live`))

@@ -61,17 +61,19 @@ func (s *session) local() {
 	s.runs("muster version -o json")
 
 	s.command("job schema")
-	s.prose("[Job files](../job-files.md#check-a-file) shows how to give the schema to an editor.")
+	s.prose("[Job files](../job-files.md#check-a-file) shows how to configure your editor to use the schema.")
 	s.runs("muster job schema > job.schema.json")
 
 	s.command("run")
 	s.runs("cat train.sh")
 	s.sorted("muster run -n 8 -- ./train.sh")
-	s.prose("The ranks write in any order; the lines above are sorted. If a rank fails, the others are stopped, and the command exits\n" +
-		"with the code of that rank, or 128 plus the signal that killed it:")
+	s.prose("The output above is sorted, but in practice the lines can appear in any order. If a rank fails, Muster stops the other\n" +
+		"ranks. The command then exits with the failed rank's exit code, or with 128 plus the signal number if a signal killed\n" +
+		"the rank:")
 	s.onThisMachine(17, `muster run -n 2 -- sh -c 'test $RANK = 0 && exec sleep 1000; echo no data; exit 17'`)
-	s.prose("Each name of `--world` starts one job, so a machine that joins late cannot start it again. To run a job again under its\n" +
-		"name, for example after a requeue, add `--replace` on all machines.")
+	s.prose("By default, a name that you pass to `--world` can be used for only one job. This prevents a machine that joins late from\n" +
+		"starting the job a second time. To rerun a job under the same name, for example after a requeue, add `--replace` on\n" +
+		"all machines.")
 
 	s.command("dev")
 	dev, output := s.launch("muster dev", `^A cluster of 3 nodes(.*\n)+The console .*$`, "--port", s.port(), "--log-dir", s.t.TempDir())
@@ -93,8 +95,9 @@ func (s *session) cluster() {
 		s.server(name)
 	}
 	s.export("127.0.0.1:7380,127.0.0.1:7381,127.0.0.1:7382")
-	s.prose("To move a node to another address, start it with the new address in `--peers`. The other nodes learn it. If the disk does not\n" +
-		"respond for 10 seconds, the server exits with code 5 and another node leads. Let a supervisor start it again.")
+	s.prose("To move a node to another address, start it with the new address in `--peers`. The other nodes learn the new address\n" +
+		"automatically. If a server's disk does not respond for 10 seconds, the server exits with code 5 so that another node can\n" +
+		"take over as leader. Run the server under a supervisor, such as systemd, that restarts it.")
 
 	s.lead("n1")
 	s.command("status")
@@ -107,7 +110,7 @@ func (s *session) cluster() {
 	s.hidden(func() { s.runs("rm report.tar.gz heap.pprof") })
 
 	s.command("setup server")
-	s.prose("[Install a cluster](../../guides/install.md) shows all steps.")
+	s.prose("[Install a cluster](../../guides/install.md) describes the complete procedure.")
 	s.runs("muster setup server --node n2 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3 --dry-run -- --log-store wal")
 	s.command("setup host")
 	s.runs("muster setup host --dry-run -- --label partition=gpu --check 'nvidia-smi -L'")
@@ -160,7 +163,7 @@ func (s *session) createWorlds() {
 	s.runs("cat /srv/train/train.sh")
 	s.runs("muster world create train --procs 4 --procs-per-host 2 --label team=vision --env LR=0.1 --cwd /srv/train -- ./train.sh --epochs 3")
 	s.runs("muster world create grid --shape 2,3 --lease 3s --report-interval 500ms --label team=vision")
-	s.prose("A different specification under the same name is refused:")
+	s.prose("If a world with the same name already exists but has a different specification, the command fails:")
 	s.exits(1, "muster world create grid --shape 3,3")
 
 	s.command("world label")
@@ -168,7 +171,7 @@ func (s *session) createWorlds() {
 	s.exits(1, "muster world label train team=audio")
 
 	s.command("explain")
-	s.prose("Job train has just been created, and the pool has no hosts:")
+	s.prose("In this example, the job `train` has just been created, and the pool does not have any hosts yet:")
 	s.runs("muster explain train")
 }
 
@@ -177,12 +180,12 @@ func (s *session) startHosts() {
 	for _, name := range []string{"a", "b"} {
 		s.host(name)
 	}
-	s.prose("A waiting world starts as soon as the pool has enough slots for it. " +
-		"[Environment](../environment.md) lists the\nvariables that a rank gets.")
+	s.prose("A pending world starts as soon as the pool has enough free slots for it.\n" +
+		"[Environment](../environment.md) lists the environment variables that each rank receives.")
 
 	s.command("world wait")
 	s.runs("muster world wait train --for live --timeout 10m")
-	s.prose("After a timeout the exit code is 4:")
+	s.prose("If the timeout expires, the command exits with code 4:")
 	s.exits(4, "muster world wait grid --for live --timeout 3s")
 }
 
@@ -235,7 +238,8 @@ func (s *session) read() {
 // watch reads the events after the number that view prints.
 func (s *session) watch() {
 	s.command("watch")
-	s.prose("To miss no event, a program first lists the worlds, and then watches from the number of that list:")
+	s.prose("To avoid missing events, first list the worlds with `muster view`. Then pass the number that follows `as of number` in\n" +
+		"the output to `--from`:")
 	s.runs("muster view --world grid")
 	_, rest, _ := strings.Cut(s.last, "as of number ")
 	number := stateNumber.FindString(rest)
@@ -243,16 +247,18 @@ func (s *session) watch() {
 	s.runs("muster world create eval --procs 1 --on-failure keep --cwd /srv/eval -- ./eval.sh")
 	s.hidden(func() { s.host("c") })
 	s.until("muster watch eval -o json --from "+number+" --timeout 2s", matches(`"KIND_WORLD_STATUS".*STATUS_UNHEALTHY`))
-	s.prose("`wall_ms` is the time in Unix milliseconds. `ranks` is a packed form of `rank_list`. An event of very many ranks contains the\n" +
-		"lowest ones, and `more_ranks` counts the others.")
-	s.prose("With `--exec`, a command reads these lines, one in each run. A URL can get them, too: see\n" +
-		"[Notifications](../../guides/monitoring.md#post-events-to-a-url).")
+	s.prose("`wall_ms` is the time of the event as a Unix timestamp in milliseconds. `ranks` is a packed encoding of `rank_list`. If an\n" +
+		"event affects a very large number of ranks, it lists only the lowest ranks, and `more_ranks` is the number of ranks that\n" +
+		"were omitted.")
+	s.prose("With `--exec`, your shell command runs once for each event, and receives the event's JSON line on stdin. Muster can also\n" +
+		"post events to a webhook: see [Notifications](../../guides/monitoring.md#post-events-to-a-url).")
 }
 
 // restart restarts a failed rank after its problem is solved.
 func (s *session) restart() {
 	s.command("world restart")
-	s.prose("The rank of world eval has failed. `explain` shows why; once the cause is removed, the rank can run again:")
+	s.prose("In this example, the only rank of the world `eval` has failed, and `muster explain` shows why. After you fix the cause,\n" +
+		"you can restart the rank:")
 	s.runs("cat /srv/eval/eval.sh")
 	s.runs("muster explain eval/0")
 	s.runs("touch /srv/eval/data.txt")
@@ -260,11 +266,11 @@ func (s *session) restart() {
 	s.runs("muster world wait eval --for completed")
 
 	s.command("world history")
-	s.prose("The only rank of world eval failed, was restarted, and then completed:")
+	s.prose("In this example, the only rank of the world `eval` failed, was restarted, and then completed:")
 	s.runs("muster world history eval")
 
 	s.command("world run-again")
-	s.prose("An ended world keeps the outcome of each rank, and all that it needs to start again:")
+	s.prose("After a world has ended, Muster keeps the result of each rank, as well as everything required to run the world again:")
 	s.runs("muster ps eval")
 	s.runs("muster world run-again eval")
 	s.runs("muster world wait eval --for completed")
@@ -272,7 +278,8 @@ func (s *session) restart() {
 	s.command("submit")
 	s.runs("cat train.sh")
 	s.sorted("muster submit --wait --procs 2 -- ./train.sh 2>/dev/null")
-	s.prose("Without `--wait`, the command prints the name of the job. [The guide](../../guides/submit.md) has more.")
+	s.prose("Without `--wait`, the command prints the job's name and returns immediately. For details, see\n" +
+		"[the guide to submitting jobs](../../guides/submit.md).")
 	s.runs("muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh")
 	s.hidden(func() { s.runs("muster world wait baseline --for completed") })
 }
@@ -281,11 +288,12 @@ func (s *session) restart() {
 func (s *session) closeHosts() {
 	s.command("cordon")
 	s.runs(`muster cordon node-c --reason "new disk"`)
-	s.prose("A world waits for hosts as long as it takes, and `explain` counts what it waits for:")
+	s.prose("If not enough hosts are available, a new world waits in the queue indefinitely. `muster explain` shows how much capacity\n" +
+		"the world is waiting for:")
 	s.runs("muster world create sweep --procs 2 --priority 5 -- sleep 1000")
 	s.runs("muster explain sweep")
 	s.command("queue")
-	s.prose("Job sweep needs two slots, and the only free host is cordoned:")
+	s.prose("In this example, the job `sweep` requires two slots, but the only free host is cordoned:")
 	s.runs("muster queue")
 	s.command("uncordon")
 	s.runs("muster uncordon node-c")
@@ -295,7 +303,8 @@ func (s *session) closeHosts() {
 	s.until("muster world get sweep", matches(`Status: +Live(?s:.*)sleep 2000`))
 	s.runs("muster world update sweep --time 8h")
 	s.command("drain")
-	s.prose("World sweep runs on node-c and has no restart policy, so it ends:")
+	s.prose("In this example, the world `sweep` is running on `node-c`. The world does not have a restart policy, so draining the\n" +
+		"host stops it:")
 	s.runs(`muster drain node-c --grace 5m --reason "new disk"`)
 	s.runs("muster hosts node-c")
 	require.Zero(s.t, s.hosts["c"].Stop())
@@ -304,7 +313,7 @@ func (s *session) closeHosts() {
 func (s *session) stopWorld() {
 	s.command("world stop")
 	s.runs(`muster world stop train --reason "new data" --grace 10s --wait`)
-	s.prose("An ended world can still be read:")
+	s.prose("You can still inspect a world after it has ended:")
 	for _, name := range []string{"a", "b"} {
 		require.Zero(s.t, s.hosts[name].Stop())
 	}
@@ -322,16 +331,17 @@ func (s *session) saveAndRestore() {
 	s.runs("muster world delete eval")
 	s.exits(1, "muster world get eval")
 	s.command("state diff")
-	s.prose("World eval was deleted after the save:")
+	s.prose("In this example, the world `eval` was deleted after the state file was saved:")
 	s.exits(1, "muster state diff muster.state")
 	s.command("state restore")
-	s.prose("On a terminal, the command shows its plan and asks. Scripts do each part separately:")
+	s.prose("In a terminal, the command shows its plan and asks for confirmation. In a script, use `--plan` to show the plan, and then\n" +
+		"`--yes` to restore the state:")
 	s.runs("muster state restore muster.state --plan")
 	s.runs("muster state restore muster.state --yes")
-	s.prose("World eval, which was deleted after the save, is back:")
+	s.prose("The world `eval`, which was deleted after the state file was saved, has been restored:")
 	s.runs("muster world list --ended")
-	s.prose("The leader checks the whole file before it changes anything. " +
-		"A `muster run` command ends if its world is not\nin the file.")
+	s.prose("The leader validates the entire file before it changes anything. A running `muster run` command exits if its world is not\n" +
+		"in the file.")
 }
 
 func (s *session) teams() {
@@ -345,7 +355,7 @@ func (s *session) teams() {
 	s.runs("muster team delete vision")
 
 	s.command("usage")
-	s.prose("The worlds of these examples have no team, and their hosts have no GPUs:")
+	s.prose("The worlds in this example do not belong to a team, and their hosts do not have GPUs:")
 	s.runs("muster usage --since 30d")
 }
 
@@ -354,29 +364,29 @@ func (s *session) settings() {
 	s.runs("muster cluster settings")
 	s.command("cluster set")
 	s.runs("muster cluster set lease=20s delivery-timeout=20s")
-	s.prose("Conflicting values are refused:")
+	s.prose("The command rejects a value that conflicts with another setting:")
 	s.exits(1, "muster cluster set lease=1m")
 }
 
 func (s *session) alarms() {
 	s.command("alarm list")
-	s.prose("After `muster cluster set lease=20s delivery-timeout=20s`, " +
-		"servers that were started with other values report that:")
+	s.prose("In this example, the settings were changed with `muster cluster set lease=20s delivery-timeout=20s`. Each server that was\n" +
+		"started with different values raises an alarm:")
 	s.until("muster alarm list", func(out string) bool {
 		return strings.Count(out, "\n") == 3 && strings.Count(out, "its flags differ from the cluster settings") == 3
 	})
 	s.hidden(func() { s.runs("muster cluster set lease=10s delivery-timeout=10s") })
-	s.prose("When they agree again:")
+	s.prose("The alarms clear when the servers' flags match the cluster settings again:")
 	s.until("muster alarm list", matches(`^No alarms`))
 	s.command("alarm release")
-	s.prose("The command fails unless expiries are suspended:")
+	s.prose("The command fails if lease expiry is not currently suspended:")
 	s.exits(1, "muster alarm release")
 }
 
 // rejoin replaces n2 after the loss of its disk.
 func (s *session) rejoin() {
 	s.command("cluster rejoin")
-	s.prose("The disk of n2 is lost, and the server starts with an empty data directory:")
+	s.prose("In this example, the server `n2` has lost its disk, and is started with an empty data directory:")
 	s.servers["n2"].Kill()
 	require.NoError(s.t, os.RemoveAll(filepath.Join(s.dir, stateDir, "n2")))
 	s.server("n2")
@@ -408,7 +418,7 @@ func (s *session) migrateLog() {
 	s.command("server migrate-log")
 	s.lead("n1")
 	require.Zero(s.t, s.servers["n3"].Stop())
-	s.prose("Server n3 is stopped:")
+	s.prose("In this example, the server `n3` has already been stopped:")
 	s.runs("muster server migrate-log --data-dir /var/lib/muster/n3 --to wal")
 	program, output := s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
 	s.servers["n3"] = program
@@ -423,9 +433,11 @@ func (s *session) recover() {
 	code, out := s.shell(line)
 	require.Zero(s.t, code, out)
 	s.record(line, regexp.MustCompile(`number \d+`).ReplaceAllString(out, fmt.Sprint("number ", firstNumber))) // it may or may not have appeared before
-	s.prose("Without `--save` it makes the server a cluster of one: see the [runbook](../../runbooks/majority-lost.md).")
+	s.prose("Without `--save`, the command turns the server into a single-node cluster. For the complete procedure, see the\n" +
+		"[runbook](../../runbooks/majority-lost.md).")
 	s.command("server accept-loss")
-	s.prose("It changes only a server that is [in doubt](../../runbooks/damaged-files.md#a-server-is-in-doubt):")
+	s.prose("The command has no effect unless the server is [in doubt](../../runbooks/damaged-files.md#a-server-is-in-doubt), which\n" +
+		"means that it may have lost its last write:")
 	s.runs("muster server accept-loss --data-dir /var/lib/muster/n3")
 	s.servers["n3"], _ = s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
 }
@@ -442,7 +454,7 @@ func (s *session) bench() {
 
 // measured shows the output of a measurement with zeros instead of its figures.
 func (s *session) measured(line string) {
-	s.prose("The figures depend on the machine, so zeros replace them here:")
+	s.prose("The results depend on the machine, so this example shows zeros instead of real measurements:")
 	code, out := s.shell(line)
 	require.Zero(s.t, code, out)
 	for _, r := range [][2]string{
@@ -469,7 +481,8 @@ func (s *session) members() {
 	s.lead("n1")
 	s.until("muster cluster members", matches(`n1 .* leader(.* yes +\d+ +\d.*\n){3}\n.* 1 more`))
 	s.command("cluster replace")
-	s.prose("After `muster server --node n4 --join 127.0.0.1:7380` on another machine:")
+	s.prose("First, start the new server on another machine with `muster server --node n4 --join 127.0.0.1:7380`. Then replace the\n" +
+		"old server:")
 	s.launch("muster server --node n4 --join 127.0.0.1:7380 --data-dir /var/lib/muster/n4", "joined a cluster",
 		"--listen", "127.0.0.4:"+s.port(), "--election-timeout", "2s")
 	s.runs("muster cluster replace n2 --with n4")

@@ -84,12 +84,12 @@ func rangeOf(t *testing.T, s fsm.Setting) string {
 	case fsm.SettingURL:
 		return "an HTTP or HTTPS URL, or none"
 	case fsm.SettingList:
-		return "a list with commas, any, or none"
+		return "a comma-separated list, any, or none"
 	case fsm.SettingKeys:
 		if s.Name == "xid-classes" {
-			return "pairs with commas, or none"
+			return "comma-separated pairs, or none"
 		}
-		return "up to 8 keys with commas, or none"
+		return "up to 8 comma-separated keys, or none"
 	case fsm.SettingChoice:
 		return fsm.DevicesBySlot + " or " + fsm.DevicesAll
 	case fsm.SettingCount:
