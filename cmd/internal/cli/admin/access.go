@@ -34,8 +34,8 @@ func newAccessAdd(c *base.Globals) *cobra.Command {
 	var lasting bool
 	cmd := &cobra.Command{
 		Use:   "add NAME --role ROLE",
-		Short: "Invite a user, hosts or a program to the cluster",
-		Long: `Invite a user, hosts or a program to the cluster. The command prints only the invitation to stdout.
+		Short: "Invite a user, a program, or one or more hosts",
+		Long: `Invite a user, a program, or one or more hosts. The command prints only the invitation to stdout.
 The invitation is valid for one day. If the identity NAME already exists, its role changes
 immediately, and its token stays valid until it logs in again.
 

@@ -35,7 +35,7 @@ func newJobList(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List jobs",
-		Long: `List jobs with the number of their replicas or tasks. This list includes only jobs submitted with -f,
+		Long: `List jobs, and how many replicas or tasks each has. This list includes only jobs submitted with -f,
 --array or --after. Without these flags, 'muster submit' creates a single world, which appears in
 'muster world list'. Use 'muster jobs' to see both kinds.`,
 		Example: "  muster job list\n  muster job list --mine --ended",

@@ -66,7 +66,7 @@ With --nnodes MIN:MAX and --restart all, the job continues when a machine is los
 another machine joins.
 
 Without --servers, all machines must have your secret. They already have it if they share your home
-directory. Otherwise, set MUSTER_SECRET on all of them to the same output of 'muster secret new'.
+directory. Otherwise, set MUSTER_SECRET on all of them to one secret from 'muster secret new'.
 
 Restarts and stalled ranks are reported on stderr. Use --time to limit the job's run time. --timeout
 limits only individual requests to the cluster.
