@@ -473,8 +473,8 @@ func TestRun_Commands(t *testing.T) {
 	require.Regexp(t, `^muster v\d+\.\d+\.\d+\S* \(go1\.`, out)
 }
 
-// The examples of all help texts are valid. Those of commands that start processes, change access
-// or members, or need a real state are only parsed.
+// The examples of all help texts are valid. Those of commands that start processes, change access,
+// members or this machine, or need a real state are only parsed.
 func TestExamples_AreValid(t *testing.T) {
 	need.RealTime(t)
 	f := &fake{ended: musterv1.Status_STATUS_COMPLETED, hasJobs: true}
@@ -496,7 +496,7 @@ func TestExamples_AreValid(t *testing.T) {
 			continue
 		}
 		const onlyParsed = "bench dev server host run submit shell logs exec job address mpirun keep health access login logout whoami ui secret " +
-			"batch-node debug"
+			"batch-node debug setup"
 		if slices.Contains(strings.Fields(onlyParsed), args[0]) ||
 			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
 			slices.Contains(args, "--mine") || args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {

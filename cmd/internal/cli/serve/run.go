@@ -92,7 +92,7 @@ to kill the ranks on this machine. SIGUSR1, SIGUSR2 and SIGHUP are forwarded to 
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
-				return parse.Usagef("give the program after --, such as: muster run -n 2 -- ./train.sh")
+				return parse.Usagef("specify the program after --, such as: muster run -n 2 -- ./train.sh")
 			}
 			if !cmd.Flags().Changed("servers") && f.leavesOuterCluster(c) {
 				c.Servers = ""
