@@ -130,9 +130,14 @@ all_lost() {
 	prints "newest${1:-} " follow runbooks/all-lost 6
 }
 
+bug_report() {
+	follow runbooks/bug-report 1
+	on n1 test -s cpu.pprof
+}
+
 follow_runbooks() {
 	on n1 systemctl stop prometheus
-	for runbook in upgrade_and_back one_disk_lost diverged damaged_files majority_lost all_lost 'all_lost 1'; do
+	for runbook in upgrade_and_back one_disk_lost diverged damaged_files bug_report majority_lost all_lost 'all_lost 1'; do
 		$runbook
 		is_unharmed
 	done
