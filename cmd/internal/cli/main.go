@@ -73,7 +73,8 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 		fmt.Fprintf(errs, "%sSee '%s --help'.\n", hints, cmd.CommandPath())
 	case base.ExitNoAnswer:
 		fmt.Fprintln(errs, c.NoAnswerHint())
-		if cmd.CommandPath() == "muster run" && c.Servers != "" && !cmd.Flags().Changed("servers") {
+		hasServersFromVariable := c.Servers != "" && !cmd.Flags().Changed("servers")
+		if cmd.CommandPath() == "muster run" && hasServersFromVariable {
 			fmt.Fprintln(errs, "To run the job without that cluster, unset MUSTER_SERVERS.")
 		}
 	}

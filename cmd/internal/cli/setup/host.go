@@ -86,8 +86,8 @@ func (r *hostRun) setUp() error {
 	if err := r.logIn(access, hasToken); err != nil {
 		return err
 	}
-	for _, c := range changes {
-		text = withEntry(text, flagsLine, flagsVariable+"="+c.value+"\n")
+	if len(changes) > 0 {
+		text = withEntry(text, flagsLine, flagsVariable+"="+changes[0].value+"\n")
 		if err := r.replace(hostConfig, text, func(string) error { return nil }); err != nil {
 			return err
 		}

@@ -44,7 +44,7 @@ You can repeat the command. It does not restart a running server.`,
   ssh n1 cat /var/lib/muster/secret | muster setup server - --join 10.0.0.1
   muster setup server --node n2 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3 --dry-run -- --log-store wal`,
 	}, r.setUp)
-	flagdef.Text(cmd, &r.node, "node", "", "name of this server (default: the short host name, or the peer with an address of this machine)")
+	flagdef.Text(cmd, &r.node, "node", "", "name of this server (default: the peer with an address of this machine, or the short host name)")
 	flagdef.List(cmd, &r.peers, "peers", "", "all servers of a new cluster, as NAME=HOST[:PORT], separated by commas")
 	flagdef.List(cmd, &r.join, "join", "", "addresses of running servers whose cluster this server joins")
 	return cmd

@@ -66,7 +66,8 @@ func withYAML(text string, s setting) string {
 func (r *serverRun) warnOfUnit(changes []change) {
 	for _, c := range changes {
 		isWritable := strings.HasPrefix(c.value+"/", "/var/lib/muster/") || strings.HasPrefix(c.value+"/", "/var/backups/muster/")
-		if (c.key == "data-dir" || c.key == "save-dir") && !isWritable {
+		isDirectory := c.key == "data-dir" || c.key == "save-dir"
+		if isDirectory && !isWritable {
 			r.c.Warn(fmt.Sprintf("the service cannot write to %s until you add it to ReadWritePaths= with 'systemctl edit %s'", c.value, r.unit))
 		}
 	}
