@@ -54,9 +54,9 @@ class Listing:
         try:
             self._directory = os.path.realpath(directory, strict=True)
         except OSError as error:
-            raise UploadError(f"{error.strerror}; give a directory that exists") from None
+            raise UploadError(f"{error.strerror}; specify an existing directory") from None
         if not os.path.isdir(self._directory):
-            raise UploadError("it is not a directory; give the one that contains it")
+            raise UploadError("it is not a directory; specify its parent directory")
         pending = [("", Ignores.above(self._directory))]
         while pending:
             pending += self._scan(*pending.pop())
@@ -64,7 +64,7 @@ class Listing:
         if self.size > limit:
             largest = self._largest(lambda entry: entry.size, _size_text)
             raise UploadError(
-                f"its files have {_size_text(self.size)}, and the cluster accepts {_size_text(limit)}; "
+                f"its files total {_size_text(self.size)}, but the cluster accepts at most {_size_text(limit)}; "
                 f"the largest are {largest}; {_LEAVE_OUT}"
             )
 

@@ -23,9 +23,9 @@ def to_array(given: Indexes, at_once: int | None) -> api.Array:
     if isinstance(given, str):
         listed, has_limit, limit = given.strip().strip("[]").partition("%")
         if has_limit and (at_once is not None or not limit.strip().isdecimal()):
-            raise ValueError(f"cannot use array: {given!r:.80} has a bad limit; give one number after the %, or at_once")
+            raise ValueError(f"cannot use array: {given!r:.80} has an invalid limit; put one number after the %, or use at_once")
         if re.search(r"[1-9]\d*,000\b", listed):
-            raise ValueError(f"cannot use array: in {given!r:.80} a comma separates indexes; write thousands without it")
+            raise ValueError(f"cannot use array: commas in {given!r:.80} separate indexes; omit thousands separators")
         at_once = int(limit) if has_limit else at_once
         given = itertools.chain.from_iterable(map(_range, listed.replace(",", " ").split()))
     indexes = list(itertools.islice(given, MAX_TASKS + 1))
@@ -39,7 +39,7 @@ def to_array(given: Indexes, at_once: int | None) -> api.Array:
 def _range(item: str) -> range:
     found = _RANGE.fullmatch(item)
     if not found or int(found[2] or found[1]) < int(found[1]):
-        raise ValueError(f"cannot use array: {item!r:.80} is not a range; give ascending ones, such as '0-99' or '1,3,5-9:2'")
+        raise ValueError(f"cannot use array: {item!r:.80} is not a range; use ascending ranges, such as '0-99' or '1,3,5-9:2'")
     return range(int(found[1]), int(found[2] or found[1]) + 1, int(found[3] or 1))
 
 

@@ -256,7 +256,7 @@ class Client:
         for pattern in patterns or ["*"]:
             matches = self.list_jobs(pattern, owner=owner or "", status="pending" if pending else (), labels=labels, since=None)
             if not matches and pattern != "*":
-                why = f"{pattern!r:.80} matches no selected job of {owner or 'yours'} that waits or runs"
+                why = f"{pattern!r:.80} does not match any selected pending or running job of {owner or 'yours'}"
                 raise NotFound(f"nothing was canceled: {why}; see list_jobs(all=True)", api.REASON_NOT_FOUND)
             jobs |= {job.generation: FoundJob(self, job.job, job.generation) for job in matches}
         # The newest go first, or they could start on the hosts that the others free.
@@ -336,8 +336,8 @@ class Client:
         answer = _names.on_world(self, world, lambda name: self._update_one(name, changes))
         if answer.dropped_secrets:
             warnings.warn(
-                f"the update of {world} has dropped the secret variables {', '.join(answer.dropped_secrets)}: the cluster follows "
-                "rules of version 1, or cannot decrypt them; update again with secret_env", RuntimeWarning, stacklevel=2,
+                f"the update of {world} has dropped the secret variables {', '.join(answer.dropped_secrets)}: the cluster uses "
+                "rules version 1, or cannot decrypt them; update again with secret_env", RuntimeWarning, stacklevel=2,
             )
         return answer
 
@@ -528,7 +528,7 @@ class Client:
         if backfill and by is None:
             raise ValueError("cannot drain the host: backfill needs a deadline; give by, such as '48h'")
         if by is not None and not by_ns:  # a server would drain at once
-            raise ValueError("cannot drain the host: by is never; give a duration, or cordon it")
+            raise ValueError("cannot drain the host: by cannot be 'never'; give a duration, or cordon the host")
         return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace, by_ns=by_ns, backfill=backfill)
 
     def uncordon(self, host: str, *, gpus: Sequence[int | str] | None = None) -> api.ScheduleHostResponse:

@@ -105,7 +105,7 @@ def _select(items: list[str]) -> dict[str, str]:
             selected = _portable(dict(os.environ))
         elif name.upper() == "NONE":
             if len(items) > 1:
-                raise ValueError("cannot use export: NONE excludes other items; a list without ALL exports only what it names")
+                raise ValueError("cannot use export: NONE must be the only item; to export only some variables, list them without ALL")
         elif name in os.environ:
             named[name] = os.environ[name]
         else:  # the item may be a part of a value, so the error does not repeat a long one
@@ -125,7 +125,7 @@ def _pack(variables: Mapping[bytes, bytes]) -> api.Environment | None:
         names = sorted(variables, key=lambda name: (-len(variables[name]), name))[:3]
         largest = ", ".join(f"{os.fsdecode(name)!r:.80} ({len(variables[name])} bytes)" for name in names)
         raise ValueError(
-            f"cannot export the environment: it has {(size + 1023) >> 10} KiB, and at most {MAX_BYTES >> 10} can travel; "
-            f"the largest variables are {largest}; unset such variables, or name the others in export"
+            f"cannot export the environment: it is {(size + 1023) >> 10} KiB, and the limit is {MAX_BYTES >> 10} KiB; "
+            f"the largest variables are {largest}; unset them, or list only the variables that you need in export"
         )
     return api.Environment(variables=b"".join(b"%s=%s\0" % pair for pair in sorted(variables.items()))) if size else None

@@ -45,7 +45,7 @@ class FoundJob(JobHandle):
             if source := self._source(found):
                 return source.logs(follow=follow, lines=lines, on_note=on_note)
             if outcome(found) is not None:
-                raise NotFound(f"{self.name} has no output: it never ran, or only its outcome is left", api.REASON_NOT_FOUND)
+                raise NotFound(f"{self.name} has no output: it never ran, or only its outcome is stored", api.REASON_NOT_FOUND)
         return iter(())
 
     def _poll(self, deadline: float) -> Iterator[api.FindJobResponse]:
@@ -53,7 +53,7 @@ class FoundJob(JobHandle):
         for pause in pauses(0.02, 0.5):
             yield read_patiently(transport, request, self._client.timeout, deadline)
             if time.monotonic() >= deadline:
-                raise Timeout(f"{self.name} has not ended in time, and goes on; see 'muster explain {self.name}'")
+                raise Timeout(f"{self.name} did not finish before the timeout, and is still active; see 'muster explain {self.name}'")
             transport.closed.wait(pause)
 
     def _source(self, found: api.FindJobResponse) -> JobHandle | None:
@@ -70,5 +70,5 @@ def to_statuses(given: str | Iterable[str]) -> list[int]:
     known = {name.removeprefix("STATUS_").lower(): status for name, status in vars(api).items() if name.startswith("STATUS_") and status}
     words = [str(word).lower() for word in (given.replace(",", " ").split() if isinstance(given, str) else given)]
     if unknown := set(words) - known.keys():
-        raise ValueError(f"cannot use status: {min(unknown)!r:.80} is unknown; give some of {', '.join(known)}")
+        raise ValueError(f"cannot use status: {min(unknown)!r:.80} is unknown; use one or more of {', '.join(known)}")
     return [known[word] for word in words]

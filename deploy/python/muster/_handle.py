@@ -61,14 +61,14 @@ class JobHandle(ABC):
         answer = self._client.call(api.StopRequest(worlds=[self.name], generation=generation, reason=reason, proc_timeout_ns=grace_ns))
         is_canceled = answer.worlds[0].result in (api.WorldStop.RESULT_STOPPING, api.WorldStop.RESULT_ENDED)
         if not is_canceled and outcome(self._find()) is None:
-            raise Refused(f"cannot cancel {self.name}: it does not run now; cancel job {found.job.job}", api.REASON_CONTRADICTS)
+            raise Refused(f"cannot cancel {self.name}: it is not running; cancel job {found.job.job}", api.REASON_CONTRADICTS)
         return is_canceled
 
     def again(self: _Self) -> _Self:
         """Submit an ended job once more, or the failed and canceled tasks of an array. Return the handle of that run."""
         found = self._find()
         if found.job.only_history:
-            why = "only its record in the history is left; submit it anew"
+            why = "only its history record remains; submit it as a new job"
         elif found.HasField("part"):
             why = f"it is only a part of a job; use job {found.job.job}"
         elif found.job.kind == api.JobSummary.KIND_ARRAY:

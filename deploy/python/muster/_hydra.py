@@ -68,7 +68,7 @@ def _executor(settings: dict[str, Any], sweep_dir: Path) -> MusterExecutor:
     executor = MusterExecutor(given.pop("submitit_folder"), given.pop("max_num_timeout"), **software)
     given["options"] = {"at_once": given.pop("array_parallelism"), **given["options"]}
     if unknown := given.keys() - executor._valid_parameters():
-        raise ValueError(f"cannot use hydra.launcher.{min(unknown)}: there is no such setting; put keywords of submit below options")
+        raise ValueError(f"cannot use hydra.launcher.{min(unknown)}: there is no such setting; put submit() keywords under options")
     executor.update_parameters(**given)
     return executor
 

@@ -208,7 +208,7 @@ class Identity:
             if authority := self._authorities.get(pin) or self._fetch(address, pin, timeout):
                 return _secure(address, grpc.ssl_channel_credentials(authority)), pin
             if not self._insecure:
-                raise Untrusted(f"did not connect to {address}: the server speaks no TLS; give insecure=True if you accept that")
+                raise Untrusted(f"did not connect to {address}: the server does not use TLS; pass insecure=True to connect anyway")
         return grpc.insecure_channel(address, _OPTIONS), ""
 
     def _pem(self, path: str) -> bytes:
@@ -225,7 +225,7 @@ class Identity:
         if shown and pin not in shown:
             raise Untrusted(
                 f"did not connect to {address}: the server has fingerprint {list(shown)[-1][:4]}, your token is for {pin[:4]}; "
-                "check the address, an interceptor may answer there"
+                "check the address, because the connection may have been intercepted"
             )
         return shown.get(pin, b"")
 

@@ -32,7 +32,7 @@ def to_image(given: StrPath | None, mounts: Mounts | None) -> api.Image | None:
     items = mount_items(mounts)
     if given is None:
         if items:
-            raise ValueError("cannot use mounts: they need an image; without one, the program sees all files of its host")
+            raise ValueError("cannot use mounts: they need an image; without an image, the program sees all of the host's files")
         return None
     name = local_path(text("image", given).strip())
     if not name:
@@ -128,9 +128,9 @@ def _run_command(name: str) -> str:
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace")
     except OSError as error:
-        raise ConfigError(f"cannot use image: it needs the command muster: {error.strerror}; install that in your PATH") from None
+        raise ConfigError(f"cannot use image: cannot run the muster command: {error.strerror}; install it in your PATH") from None
     if done.returncode == _EXIT_USAGE:
-        raise ConfigError("cannot use image: the command muster in your PATH is too old for images; upgrade it")
+        raise ConfigError("cannot use image: the muster command in your PATH is too old for images; upgrade it")
     if done.returncode:
         raise ImageError(done.stderr.strip().removeprefix("muster: ") or f"cannot look up {name!r:.200}: muster was killed")
     return done.stdout

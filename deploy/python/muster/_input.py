@@ -67,7 +67,7 @@ def addresses(servers: str | Iterable[str]) -> list[str]:
             first, _, last = part.partition("-")
             numbers = range(int(last or first), int(first) - 1, -1)
             if not 0 < len(numbers) <= _MAX_EXPANDED - len(found) - len(pending):
-                raise ConfigError(f"cannot connect: the range {part} of the servers is empty or too long; give one such as node[1-3]")
+                raise ConfigError(f"cannot connect: the server range {part} is empty or too long; give one such as node[1-3]")
             pending += [item[: ranges.start()] + str(n).zfill(len(first)) + item[ranges.end() :] for n in numbers]
     return found
 
@@ -140,7 +140,7 @@ def working_directory() -> str:
     try:
         return os.getcwd()
     except OSError as error:
-        raise ConfigError(f"cannot find your working directory: {error.strerror}; change to one that exists") from None
+        raise ConfigError(f"cannot find your working directory: {error.strerror}; change to an existing directory") from None
 
 
 def join_path(directory: str, path: str) -> str:

@@ -71,7 +71,7 @@ class Job(JobHandle):
                     raise Timeout(f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()}")
                 transport.closed.wait(next(pause))
         except Timeout as error:
-            raise Timeout(f"job {self.name} has not ended in time, and goes on: {error}") from None
+            raise Timeout(f"job {self.name} did not finish before the timeout, and is still active: {error}") from None
         return code
 
     def logs(
@@ -103,7 +103,7 @@ class Job(JobHandle):
             return self._ended
         views = read(api.ViewRequest(worlds=[self.name], generation=self.generation, include_ended=True, omit_procs=True)).worlds
         if not views:
-            raise NotFound(f"job {self.name} is gone: it was deleted, or a state without it was restored", api.REASON_NOT_FOUND)
+            raise NotFound(f"job {self.name} is gone: it was deleted, or an older backup was restored", api.REASON_NOT_FOUND)
         if views[0].condition.status in ENDED:
             self._ended = views[0]
         return views[0]

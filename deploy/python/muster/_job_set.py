@@ -60,7 +60,7 @@ class JobSet(JobHandle):
                     raise Timeout(f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()}")
                 transport.closed.wait(next(pause))
         except Timeout as error:
-            raise Timeout(f"job {self.name} has not ended in time, and goes on: {error}") from None
+            raise Timeout(f"job {self.name} did not finish before the timeout, and is still active: {error}") from None
         return code
 
     def logs(self, *, follow: bool = False, lines: int | None = None, on_note: Callable[[str], object] | None = None) -> Iterator[LogLine]:
@@ -107,7 +107,7 @@ class JobSet(JobHandle):
     def _view(self, read: Callable[[api.JobsRequest], api.JobsResponse]) -> api.JobView:
         views = read(api.JobsRequest(job=self.name, generation=self.generation)).jobs
         if not views:
-            raise NotFound(f"job {self.name} is gone: it was deleted or replaced, or an older state was restored", api.REASON_NOT_FOUND)
+            raise NotFound(f"job {self.name} is gone: it was deleted or replaced, or an older backup was restored", api.REASON_NOT_FOUND)
         return views[0]
 
     def _print(self, output: TextIO, view: api.JobView, deadline: float) -> None:
@@ -134,7 +134,7 @@ def role_address(client: Caller, job: str, role: str, replica: int, port: bool, 
     deadline, pause = deadline_of(timeout), pauses(0.05, 0.5)
     while not (answer := read_patiently(client._transport, request, client.timeout, deadline)).address:
         if time.monotonic() >= deadline:
-            raise Timeout(f"replica {replica} of role {role} has no address in time: it does not run; see 'muster explain {job}'")
+            raise Timeout(f"replica {replica} of role {role} has no address yet: it is not running; see 'muster explain {job}'")
         client._transport.closed.wait(next(pause))
     if not port:
         return answer.address

@@ -38,7 +38,7 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     """Return the request that `muster submit -f` sends, without its uploads, and the directory to upload for each role."""
     top = _over(_keys("the job", overrides), _over(_keys("the job", job), {}))
     if top.get("replace") and "name" not in top:
-        raise ValueError("cannot use replace: without a name, each job gets a new one; give a name")
+        raise ValueError("cannot use replace: it needs a name, because an unnamed job gets a new name each time")
     for key in "at_once", "max_failed":
         if key in top and "array" not in top:
             raise ValueError(f"cannot use {key}: it needs an array")
@@ -172,7 +172,7 @@ def _over(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, A
 
 def _merge_names(keyword: str, first: Any, second: Any) -> list[str]:
     if isinstance(first, Mapping) or isinstance(second, Mapping):
-        raise TypeError(f"cannot use {keyword}: its default has another form; give two mappings, or two lists")
+        raise TypeError(f"cannot use {keyword}: its default has a different type; give two mappings, or two lists")
     return list(dict.fromkeys(_names(keyword, first) + _names(keyword, second)))
 
 
@@ -182,7 +182,7 @@ def _role(name: str, values: dict[str, Any], upload: StrPath | None) -> api.Role
         raise ValueError("cannot use replicas: give at least 1")
     role.after.extend(_conditions(values.pop("after", {})))
     if misplaced := sorted(values.keys() & set(_OF_JOB)):
-        raise ValueError(f"cannot use {misplaced[0]}: it applies to the whole job; move it to the top")
+        raise ValueError(f"cannot use {misplaced[0]}: it applies to the whole job; move it to the top level")
     only_job = False  # the keys of restarts describe those of the job alone
     if values.get("on_failure") == "restart-job":
         del values["on_failure"]

@@ -23,7 +23,7 @@ _OCCASIONS = {
 def to_mail(types: Sequence[str] | str | None, users: Sequence[str] | str | None) -> api.Mail | None:
     """Return None if no mail is wanted, so that older clusters accept the world. The servers check the addresses."""
     if users and not types:
-        raise ValueError("cannot use mail_user: it needs occasions; add mail_type, such as 'END,FAIL'")
+        raise ValueError("cannot use mail_user: no mail events are selected; add mail_type, such as 'END,FAIL'")
     occasions = set()
     for word in _words("mail_type", types):
         if word.upper() not in _OCCASIONS:

@@ -56,7 +56,7 @@ def join(
     )
     if not world:
         if not _program.hosted():
-            raise ConfigError("cannot join: Muster has not started this program; give the world and the rank")
+            raise ConfigError("cannot join: this program was not started by Muster; give the world and the rank")
         request.world, request.rank, request.generation = _program.world(), _program.rank(), _program.generation()
         setattr(request, "pass", os.environ.get("MUSTER_TOKEN", ""))
     member = Member(client, request, on_stop)
@@ -159,7 +159,7 @@ class Member:
                 self._report = api.ProcReport(health=health, cause=cause)
                 self._inbox.put(None)
                 if not self._done.wait(timeout):
-                    late = Unavailable("cannot report the end: no leader answered; the rank expires when its lease ends")
+                    late = Unavailable("cannot report the outcome: no leader answered; the rank expires when its lease ends")
                     late.outcome_unknown = True
                     raise late
             self._halt()
@@ -246,7 +246,7 @@ class Member:
             self._done.wait(next(pause))
 
     def _rejoin(self, expired: bool) -> None:
-        _log.warning("rank %d of %s joins again: %s", self.rank, self.world, "it has expired" if expired else "the state was restored")
+        _log.warning("rank %d of %s is rejoining: %s", self.rank, self.world, "it has expired" if expired else "the state was restored")
         try:
             self._join(math.inf, stale_is_final=expired, cancelled=self._over)
         except Refused as refused:
@@ -330,7 +330,7 @@ class _Session:
             elif time.monotonic() >= silent:
                 silent, silences = time.monotonic() + _SILENCE, silences + 1
                 if silences >= _MAX_SILENCES:
-                    raise ConnectionError("the server is silent")
+                    raise ConnectionError("the server is not responding")
                 self.transport.find_leader(self.address, _SILENCE)
 
     def report(self, **content: Any) -> None:
@@ -360,7 +360,7 @@ class _Session:
             self.welcome(message.welcome)
         elif body == "redirect":
             self.transport.follow(message.redirect)
-            raise ConnectionError("the server does not lead")
+            raise ConnectionError("the server is not the leader")
         elif not self.leader:
             return
         elif body == "acked_seq":

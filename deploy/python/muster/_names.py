@@ -59,7 +59,7 @@ def full_name(client: Caller, given: str | int) -> str:
     meant = look_up(client, name)
     name = meant.part.world or meant.job.job
     if meant.job.generation < find(client, name).job.generation:
-        advice = f"give the name for the latest run, or use find_job({given})"
+        advice = f"use the job name for the latest run, or use find_job({given})"
         raise Refused(f"{given} is an earlier run of job {name}, which has ended; {advice}", api.REASON_CONTRADICTS)
     return name
 
@@ -91,7 +91,7 @@ def stand_in(client: Caller, name: str) -> api.WorldView | None:
         return api.WorldView(world=name, generation=job.generation, condition=job.condition, first_cause=job.first_cause)
     found = find(client, name)
     if is_worldless(found) and found.HasField("part"):
-        return api.WorldView(world=name, condition=api.Condition(status=found.part.status, reason="it does not run now"))
+        return api.WorldView(world=name, condition=api.Condition(status=found.part.status, reason="it is not running"))
     return None
 
 
@@ -112,7 +112,7 @@ def only_world(job: api.JobView) -> str:
         advice = f"name one of them, as {job.job}-{form}; it now has {listed}"
         raise Refused(f"job {job.job} has several worlds: {advice}", api.REASON_CONTRADICTS)
     if not names:
-        raise NotFound(f"job {job.job} does not run now; see 'muster explain {job.job}'", api.REASON_NOT_FOUND)
+        raise NotFound(f"job {job.job} is not running; see 'muster explain {job.job}'", api.REASON_NOT_FOUND)
     return names[0]
 
 
@@ -134,7 +134,7 @@ def on_world(
             found = find(client, name)
             if is_worldless(found):
                 status = found.part.status if found.HasField("part") else found.job.status
-                why = "it has ended, and only its outcome is left" if status in ENDED else "it waits for its turn"
+                why = "it has ended, and only its outcome is stored" if status in ENDED else "it waits for its turn"
                 raise NotFound(f"{name} has no world: {why}; use find_job({name!r})", api.REASON_NOT_FOUND) from None
             if found.part.generation <= tried:
                 raise
@@ -156,5 +156,5 @@ def on_started_worlds(job: api.JobView, call: Callable[[str], _R]) -> list[_R]:
             if refused.reason not in _OUT_OF_REACH:  # otherwise it has ended since the listing
                 raise
     if not results:
-        raise NotFound(f"no world of job {job.job} runs now; see 'muster explain {job.job}'", api.REASON_NOT_FOUND)
+        raise NotFound(f"job {job.job} has no running worlds; see 'muster explain {job.job}'", api.REASON_NOT_FOUND)
     return results

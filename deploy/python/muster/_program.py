@@ -165,7 +165,7 @@ def phase(name: str) -> Iterator[None]:
     A preempted world is stopped when the phase "save" has ended without an exception.
     """
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9_.-]{0,63}", name):
-        raise ValueError(f"cannot report phase {name!r}: it is no name; use a letter and up to 63 letters, digits, '.', '-' or '_'")
+        raise ValueError(f"cannot report phase {name!r}: invalid name; use a letter and up to 63 letters, digits, '.', '-' or '_'")
     outer, _file.phase = _file.phase, name
     saves = name == "save" and outer != "save"
     if saves:

@@ -76,7 +76,7 @@ def limit_ns(field: str, span: Span | None) -> int:
 def _bytes(memory: float | str) -> int:
     if not isinstance(memory, str) or memory.strip().isdecimal():
         if 0 < float(memory) < 1 << 20:
-            raise ValueError(f"cannot use memory: {memory} bytes are too few for a program; give a unit, as in '{memory}G'")
+            raise ValueError(f"cannot use memory: {memory} bytes is too little for a program; give a unit, as in '{memory}G'")
         return _count("memory", float(memory), 1)
     if not (size := _SIZE.fullmatch(memory.strip())):
         raise ValueError(f"cannot use memory: {memory!r:.80} is not a size; give bytes, or text such as '16G'")
@@ -96,7 +96,7 @@ def _milli_cpus(cpus: float | str) -> int:
     if not isinstance(cpus, str):
         return _count("cpus", cpus, 1000)
     if not (amount := re.fullmatch(f"({_NUMBER}) ?(m?)", cpus.strip())):
-        raise ValueError(f"cannot use cpus: {cpus!r:.80} is not a number of processors; give one such as 4, 0.5 or '500m'")
+        raise ValueError(f"cannot use cpus: {cpus!r:.80} is not a number of CPUs; give one such as 4, 0.5 or '500m'")
     return _count("cpus", float(amount[1]), 1 if amount[2] else 1000)
 
 

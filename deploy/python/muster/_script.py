@@ -33,12 +33,12 @@ def add_script(spec: api.WorldSpec, upload: StrPath | None) -> None:
             raise ValueError(f"cannot use store_script: {word!r:.200} has more than {MAX_SCRIPT >> 10} KiB; keep data in other files")
         for other in candidates:  # the first may only be a wrapper
             if other != word and os.path.isfile(os.path.join(directory, other)):
-                warnings.warn(f"store_script stores {word!r:.200}, and not {other!r:.200}; upload freezes both", stacklevel=2)
+                warnings.warn(f"store_script stores {word!r:.200}, but not {other!r:.200}; use upload for both", stacklevel=2)
         spec.exec.script = word
         spec.environment.script = _pack(content)
         _check_size(spec.environment)
         return
-    raise ValueError("cannot use store_script: the command names no script that can be read here; give one, such as ./job.sh")
+    raise ValueError("cannot use store_script: the command does not name a readable local script; give one, such as ./job.sh")
 
 
 def _candidates(command: Sequence[str]) -> Iterator[str]:
@@ -73,8 +73,8 @@ def _pack(script: bytes) -> bytes:
 def _check_size(environment: api.Environment) -> None:
     if (size := len(environment.variables) + len(environment.script)) > MAX_BYTES:
         raise ValueError(
-            f"cannot use store_script: the compressed script and the environment have {(size + 1023) >> 10} KiB, "
-            f"and at most {MAX_BYTES >> 10} can travel; export fewer variables, or use upload"
+            f"cannot use store_script: the compressed script and the environment total {(size + 1023) >> 10} KiB, "
+            f"and the limit is {MAX_BYTES >> 10} KiB; export fewer variables, or use upload"
         )
 
 
@@ -86,7 +86,7 @@ def move_script_to_job(spec: api.JobSpec) -> None:
             continue
         if spec.environment.script not in (b"", own):
             second = f"{role.world.exec.script!r:.200} of role {role.name!r:.80}"
-            raise ValueError(f"cannot use store_script: a job stores only one script, and {second} is a second; use upload")
+            raise ValueError(f"cannot use store_script: a job can store only one script, so it cannot store {second}; use upload")
         spec.environment.script = own
         role.world.ClearField("environment")
     _check_size(spec.environment)

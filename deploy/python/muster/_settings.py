@@ -204,7 +204,7 @@ def to_words(command: Sequence[StrPath]) -> list[str]:
 def _check_keywords(settings: WorldSettings) -> None:
     for keyword in settings.keys() - WorldSettings.__annotations__.keys():
         if keyword in SubmitSettings.__annotations__:
-            raise TypeError(f"cannot use the keyword {keyword!r}: only a job has it; use submit")
+            raise TypeError(f"cannot use the keyword {keyword!r}: it applies only to jobs; use submit")
         similar = difflib.get_close_matches(keyword, SubmitSettings.__annotations__, 1)
         advice = f"did you mean {similar[0]!r}?" if similar else "see help(muster.WorldSettings)"
         raise TypeError(f"cannot use the keyword {keyword!r}: a world has no such setting; {advice}")
@@ -243,7 +243,7 @@ def _proc_range(procs: Procs | None) -> tuple[int, int]:
         return procs, procs
     ends = [int(end) if end.strip().isdecimal() else 0 for end in procs.split(":")] if isinstance(procs, str) else list(procs)
     if len(ends) not in (1, 2) or not 0 < ends[0] <= ends[-1]:
-        raise ValueError(f"cannot use procs: {procs!r:.80} is no number or range; give one such as 16 or (16, 64)")
+        raise ValueError(f"cannot use procs: {procs!r:.80} is not a number or a range; give one such as 16 or (16, 64)")
     return ends[0], ends[-1]
 
 
@@ -265,7 +265,7 @@ def _shape(settings: WorldSettings) -> api.Shape:
         return api.Shape(dims=[_proc_range(procs)[0]])
     dims = [int(dim) if dim.isdecimal() else 0 for dim in _items(shape.replace("x", ","))] if isinstance(shape, str) else list(shape)
     if min(dims, default=0) < 1:
-        raise ValueError(f"cannot use shape: {shape!r:.80} is not one; give dimensions of at least 1, such as [2, 3]")
+        raise ValueError(f"cannot use shape: {shape!r:.80} is not a valid shape; give dimensions of at least 1, such as [2, 3]")
     return api.Shape(dims=dims)
 
 
@@ -308,7 +308,7 @@ def _restart(settings: WorldSettings) -> api.RestartPolicy | None:
         settings["restart"] = "all"
         settings["max_restarts"] = settings.get("max_restarts") or 0
     if settings.get("requeue") and settings.get("restart") in ("never", "rank"):
-        raise ValueError("cannot use requeue: it starts all ranks again; omit restart, or give restart='all'")
+        raise ValueError("cannot use requeue: it restarts all ranks; omit restart, or give restart='all'")
     ranks = _choice("restart", settings.get("restart"), never=0, rank=api.RestartPolicy.RANKS_FAILED, all=api.RestartPolicy.RANKS_ALL)
     if not ranks:
         given = {**settings, "standby": settings.get("standby") or None}
@@ -337,7 +337,7 @@ def _backoff(given: Span | tuple[Span, Span] | None) -> tuple[int, int]:
         spans = given if isinstance(given, (tuple, list)) else [given]
     pauses = [duration_ns("backoff", span) for span in spans]
     if len(pauses) not in (1, 2) or pauses[0] > pauses[-1]:
-        raise ValueError(f"cannot use backoff: {given!r:.80} is not a range; give the first and the longest pause, such as '1s-5m'")
+        raise ValueError(f"cannot use backoff: {given!r:.80} is not a range; give the initial and maximum delay, such as '1s-5m'")
     return pauses[0], pauses[-1]
 
 

@@ -42,9 +42,9 @@ def submit_request(
     if upload == "":
         raise ValueError("cannot use upload: it is empty; give a directory, such as '.'")
     if settings.get("replace") and name is None:
-        raise ValueError("cannot use replace: without a name, each world gets a new one; give a name")
+        raise ValueError("cannot use replace: it needs a name, because an unnamed world gets a new name each time")
     if settings.get("open"):
-        raise ValueError("cannot use open: it excludes a program; give procs or shape")
+        raise ValueError("cannot use open: it cannot be combined with a program; give procs or shape")
     settings = settings.copy()
     log_file, requeues = settings.pop("log_file", None), settings.pop("requeue_at_limit", None)
     if log_file == "":
@@ -117,11 +117,11 @@ def keep_environment_private(client: Caller, spec: api.WorldSpec | api.JobSpec, 
         return
     if spec.environment.script:
         raise Refused(
-            "cannot use store_script: an open cluster cannot encrypt the script; secure it, or omit that", api.REASON_CONTRADICTS
+            "cannot use store_script: an open cluster cannot encrypt the script; secure it, or omit store_script", api.REASON_CONTRADICTS
         )
     if is_requested:
         raise Refused(f"cannot use export: {_OPEN}", api.REASON_CONTRADICTS)
-    warnings.warn(f"your environment stays behind: {_OPEN}", RuntimeWarning, stacklevel=3)
+    warnings.warn(f"your environment is not exported: {_OPEN}", RuntimeWarning, stacklevel=3)
     spec.ClearField("environment")
 
 
@@ -134,5 +134,5 @@ def attend(job: Job | JobSet) -> None:
         if job.wait(output=sys.stdout):
             report(f"job {job.name}: {job.view().condition.reason}")
     except KeyboardInterrupt:  # the caller gets no Job, and so no name
-        report(f"job {job.name} goes on: follow it with 'muster logs {job.name} -f', or stop it with 'muster cancel {job.name}'")
+        report(f"job {job.name} is still active: follow it with 'muster logs {job.name} -f', or stop it with 'muster cancel {job.name}'")
         raise

@@ -67,7 +67,7 @@ class MusterInfoWatcher(core.InfoWatcher):
                 for name, ids in by_name.items():
                     self._info_dict.update(_read(cluster, name, ids))
         except muster.Error as error:
-            logger.warning(f"the states of jobs may be outdated: {error}")
+            logger.warning(f"job states may be out of date: {error}")
         self._last_status_check = time.time()
         self._finished.update(job_id for job_id in unfinished if self.is_done(job_id, mode="cache"))
 
@@ -226,7 +226,7 @@ class MusterExecutor(core.Executor):
                 jobs = [MusterJob(self.folder, job_id, range(keywords["procs"])) for job_id in ids]
                 for index, job in enumerate(jobs):
                     if job.paths.submitted_pickle.exists():  # its old result would count as the new one
-                        raise FileExistsError(f"cannot submit: {parent} has files of another job {job.job_id}; use an empty folder")
+                        raise FileExistsError(f"cannot submit: {parent} has files from another job {job.job_id}; use an empty folder")
                     job.paths.move_temporary_file(Path(staging, str(index)), "submitted_pickle")
             except BaseException:
                 submitted.cancel(reason="its submission has failed")

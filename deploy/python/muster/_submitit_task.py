@@ -118,7 +118,7 @@ class MusterJobEnvironment(job_environment.JobEnvironment):
             with _own_client(timeout=_REQUEUE_SECONDS) as cluster:
                 cluster.call(api.RestartRequest(world=muster.world(), all=True, resume=resume))
         except muster.Error as error:
-            print(f"muster: cannot ask for a requeue, so the job gets one only at its time limit: {error}", file=sys.stderr)
+            print(f"muster: cannot request a requeue, so the job is requeued only at its time limit: {error}", file=sys.stderr)
 
 
 def _is_warned() -> bool:
@@ -142,7 +142,7 @@ def _stop_wants_checkpoint() -> bool:
             _mark(_AT_LIMIT).touch()
             return True
     except muster.Error as error:
-        print(f"muster: cannot learn why the job stops: {error}", file=sys.stderr)
+        print(f"muster: cannot determine why the job is stopping: {error}", file=sys.stderr)
     _mark(_YIELDS).touch()
     return True
 
@@ -204,7 +204,7 @@ def main(folder: str, errors: str, checkpoint: str) -> int:
     paths = MusterJobEnvironment().paths
     if muster.rank() == 0 and muster.attempt() > 1 and paths.result_pickle.exists():  # the submitter may have read it
         if utils.pickle_load(paths.result_pickle)[0] == "error":
-            print("muster: the function has failed, or declined its requeue, in an earlier attempt", file=sys.stderr)
+            print("muster: the function failed, or declined to be requeued, in an earlier attempt", file=sys.stderr)
             return EXIT_FINAL
         if muster.world_size() == 1:
             return 0

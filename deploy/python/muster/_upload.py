@@ -60,7 +60,7 @@ def upload_directory(transport: Transport, directory: StrPath, timeout: float, o
     except UploadError as error:
         raise UploadError(f"cannot upload {path}: {error}") from None
     except OSError as error:
-        raise UploadError(f"cannot pack {path}: {error.strerror}; name another temporary directory in TMPDIR") from None
+        raise UploadError(f"cannot pack {path}: {error.strerror}; set TMPDIR to another directory") from None
     except _CallbackError as carrier:
         raise carrier.error from None
     return api.Upload(hash=archive.hash)
@@ -72,7 +72,7 @@ def _find(transport: Transport, digest: bytes, timeout: float) -> api.FindArchiv
     except Refused as refused:
         if refused.reason or type(refused) is not Refused:
             raise
-        raise Refused(f"cannot upload: {refused}; upgrade the servers if they are of an older release", api.REASON_UNSUPPORTED) from None
+        raise Refused(f"cannot upload: {refused}; upgrade the servers if they run an older release", api.REASON_UNSUPPORTED) from None
     return found
 
 

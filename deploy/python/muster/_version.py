@@ -60,9 +60,9 @@ def check(request: Any, call: Callable[[Any], Any]) -> None:
         raise ConnectionError(f"{requires}, which this server does not have yet")
     if _drop_unasked(request, rules):
         return check(request, call)
-    remedy = "begin them with 'muster cluster transfer-leader'"
+    remedy = "activate the new rules with 'muster cluster transfer-leader'"
     if len(status.nodes) == 1:
-        remedy = "begin them by restarting the server"
+        remedy = "activate the new rules by restarting the server"
     if old := [node.name for node in status.nodes if node.machine_version < needed]:
         remedy = f"upgrade or start {', '.join(old)}, then {remedy}"
     raise Refused(f"{requires}, and the cluster follows version {rules}; {remedy}", api.REASON_UNSUPPORTED)

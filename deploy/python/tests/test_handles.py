@@ -58,7 +58,7 @@ class Handles(unittest.TestCase):
         after = operator.submit(command, name="later-%j", after_any=first, grace=1)
         array = operator.submit(command, name="many-%j", array="0-1%1", grace=1)
         number = int(after.name.removeprefix("later-"))
-        self.assertRaisesRegex(muster.NotFound, "does not run now", operator.signal, number, 10)
+        self.assertRaisesRegex(muster.NotFound, "is not running", operator.signal, number, 10)
         self.assertRaisesRegex(muster.NotFound, "waits for its turn", operator.restart, array.name + "-1")
         self.assertRaisesRegex(muster.Timeout, "pending", operator.wait, array.name + "-1", timeout=0.01)
         self.assertRaisesRegex(muster.Refused, f"it now has {array.name}-0$", operator.explain, array.name)

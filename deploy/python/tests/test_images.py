@@ -86,7 +86,7 @@ class Images(unittest.TestCase):
         self.assertRaisesRegex(TypeError, "is a mapping", submit, image=IMAGE, mounts={"/a": "/b"})
         self.assertRaisesRegex(muster.ImageError, "^image .*absent.sif.*no such file", submit, image="./absent.sif")
         os.environ["PATH"] = str(self.dir)
-        self.assertRaisesRegex(muster.ConfigError, "needs the command muster", submit, image=IMAGE)
+        self.assertRaisesRegex(muster.ConfigError, "cannot run the muster command", submit, image=IMAGE)
         self.replace_command("exit 2")
         self.assertRaisesRegex(muster.ConfigError, "too old", submit, image=IMAGE)
         self.assertEqual([], self.server.upserts)

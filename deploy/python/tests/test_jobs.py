@@ -154,7 +154,7 @@ class Requests(unittest.TestCase):
             "requeue_at_limit: -1 is not a count": {"requeue-at-limit": -1},
             "log_file: it is empty": {"log-file": ""},
             "error_file: it is empty": {"error-file": ""},
-            "names no script": {"store-script": True},
+            "does not name a readable local script": {"store-script": True},
             "one %j": {"name": "a%j%j"},
             "each job gets a new name": {"name": "a-%j", "replace": True},
             "given twice": {"min-replicas": 1, "min_replicas": 1},
@@ -208,7 +208,7 @@ class Jobs(unittest.TestCase):
         self.assertEqual(2, job.view().roles[0].replicas)
         with self.assertRaises(muster.Timeout):
             job.address("main", timeout=0.01)
-        with self.assertRaisesRegex(muster.Timeout, "goes on: it is pending"):
+        with self.assertRaisesRegex(muster.Timeout, "still active: it is pending"):
             later.wait(0.01)
         job.stop(reason="enough")
         self.assertEqual((1, 1), (job.wait(PATIENCE), later.wait(PATIENCE)))

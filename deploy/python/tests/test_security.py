@@ -26,7 +26,7 @@ class Security(unittest.TestCase):
         client = muster.Client(token=valid[:4] + _identity._authority(stolen)[0] + valid[30:], timeout=0.3)
         with mock.patch.object(_identity, "_chain", return_value=[leaf, stolen, authority]), self.assertRaises(muster.Unavailable):
             client.status()
-        with mock.patch.object(_identity, "_chain", return_value=[]), self.assertRaisesRegex(muster.Untrusted, "no TLS"):
+        with mock.patch.object(_identity, "_chain", return_value=[]), self.assertRaisesRegex(muster.Untrusted, "not use TLS"):
             muster.Client(token=valid).status()
         for end in range(len(authority)):
             self.assertEqual(_identity._authority(authority[:end]), ("", b""))

@@ -71,14 +71,14 @@ class Submit(unittest.TestCase):
         client = server.client()
         for message, keywords in {
             "name is empty": {"export": ""},
-            "NONE excludes": {"export": "NONE,PATH"},
+            "NONE must be the only item": {"export": "NONE,PATH"},
             "has no 'NOT_SET'": {"export": "NOT_SET"},
             "your credential": {"export": ["MUSTER_TOKEN=x"]},
             "NUL byte": {"export": ["A=\0"]},
             r"largest variables are 'HUGE' \(3000000 bytes\)": {"export": ["A=1", "HUGE=" + "x" * 3_000_000]},
             "upload: it is empty": {"upload": ""},
-            "give a name": {"replace": True},
-            "excludes a program": {"open": True},
+            "needs a name": {"replace": True},
+            "cannot be combined with a program": {"open": True},
         }.items():
             self.assertRaisesRegex(ValueError, message, client.submit, ["true"], **keywords)
         self.assertRaisesRegex(ValueError, "no program", client.submit, [])
@@ -92,7 +92,7 @@ class Submit(unittest.TestCase):
 
     def test_open_cluster_gets_no_environment(self) -> None:
         server = Server(self, Status=lambda *_: api.StatusResponse(nodes=[api.NodeStatus()]))
-        with self.assertWarnsRegex(RuntimeWarning, "stays behind"):
+        with self.assertWarnsRegex(RuntimeWarning, "environment is not exported"):
             server.client().submit(["true"])
         self.assertRaisesRegex(muster.Refused, "open cluster", server.client().submit, ["true"], export="PATH")
         self.assertEqual([False], [request.spec.HasField("environment") for request in server.upserts])
@@ -101,8 +101,8 @@ class Submit(unittest.TestCase):
         jobs = {17: shell("exit 17"), 128 + signal.SIGKILL: shell("kill -9 $$"), 124: shell("exec sleep 100", time=1)}
         stopped = shell("exec sleep 100", on={"no": "host"})
         self.assertIsNone(stopped.exit_code())
-        self.assertRaisesRegex(muster.Timeout, "goes on: it is pending", stopped.wait, 0.05)
-        self.assertRaisesRegex(muster.Timeout, "goes on", stopped.wait, "50ms", output=io.StringIO())
+        self.assertRaisesRegex(muster.Timeout, "still active: it is pending", stopped.wait, 0.05)
+        self.assertRaisesRegex(muster.Timeout, "still active", stopped.wait, "50ms", output=io.StringIO())
         stopped.stop()
         for code, job in {**jobs, 1: stopped}.items():
             self.assertEqual((code, code), (job.wait(PATIENCE), job.exit_code()))

@@ -121,7 +121,7 @@ class Faults(unittest.TestCase):
         top = tree(self, {"small": "xx", "data/weights": ""})
         os.truncate(top / "data/weights", 3 << 30)
         with mock.patch.object(_archive, "_open_plain", side_effect=AssertionError):
-            self.refused(r"have 3 GiB, and the cluster accepts 1.5 KiB; .*'data/' \(3 GiB\), 'data/weights' .*musterignore", top, 1536)
+            self.refused(r"3 GiB, but the cluster accepts at most 1.5 KiB; .*'data/' \(3 GiB\), 'data/weights' .*musterignore", top, 1536)
         with mock.patch.object(_archive, "MAX_ENTRIES", 2):
             self.refused("more than 2 entries.*'data/'", top)
         self.refused("more than 1023 bytes", tree(self, {"/".join(["d" * 200] * 6): ""}))
