@@ -6,10 +6,10 @@ import { duration } from "./words.js";
 /** The parts that add up to the whole. @type {{field: keyof Account, name: string, style: string, hint: string}[]} */
 export const PARTS = [
   { field: "productiveMs", name: "productive", style: "series0", hint: "Steps that were kept" },
-  { field: "runningMs", name: "running", style: "unknown", hint: "The program ran, and reported no steps" },
-  { field: "savingMs", name: "saving", style: "series2", hint: "The phase save" },
+  { field: "runningMs", name: "running", style: "unknown", hint: "The program ran but did not report steps" },
+  { field: "savingMs", name: "saving", style: "series2", hint: "Writing checkpoints (the save phase)" },
   { field: "startingMs", name: "starting", style: "series5", hint: "From the start of an attempt to its first step" },
-  { field: "repeatedMs", name: "repeated", style: "series1", hint: "Steps that were done again after a restart" },
+  { field: "repeatedMs", name: "repeated", style: "series1", hint: "Steps that were repeated after a restart" },
   { field: "stuckMs", name: "stuck", style: "stuck", hint: "From the last progress until a failure was noticed" },
   { field: "restartingMs", name: "restarting", style: "series4", hint: "From a failure until the next attempt or the end" },
   { field: "waitingMs", name: "waiting for hosts", style: "series6", hint: "In the queue, after the first start" },
@@ -46,5 +46,5 @@ export function accountCard({ account, kind = "" }) {
     h("p", null, length(Number(account.totalMs)), SUMS[kind] ?? " since the first start",
       account.productiveMs && [", of which ", h("b", null, shareOf(account, "productiveMs"), " productive")], "."),
     breakdown(account, length),
-    !hasSteps && notes(["The useful share is unknown until the program reports steps to $MUSTER_PROGRESS."])));
+    !hasSteps && notes(["Useful time cannot be measured until the program reports steps to $MUSTER_PROGRESS."])));
 }

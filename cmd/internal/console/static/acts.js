@@ -56,7 +56,7 @@ function confirm(act) {
     h("h2", null, title, "?"),
     h("p", null, act.effect),
     act.type && field(`Type ${act.type} to confirm`, typed, value => { typed = value; set({}); }),
-    notes(["The same in a shell:"]),
+    notes(["Equivalent command:"]),
     copy(act.command),
     problem && h("p", { class: "ink failed", role: "alert" }, problem),
     h("div", { class: "acts" },
@@ -72,7 +72,7 @@ export function restart({ world, generation, spec, wanted = 0 }, runs) {
   confirm({
     verb: "Restart",
     target: `${runs ? ranksText(runs) : "all " + plural(n, unitOf({ spec }))} of ${nameOf(world)}`,
-    effect: "A program that still runs is ended first. " + (runs ? "The other ranks continue." : "Then the next attempt begins."),
+    effect: "Programs that are still running are stopped first. " + (runs ? "The other ranks continue." : "Then the next attempt begins."),
     command: `muster world restart ${world}${flag}`,
     type: n > MANY && world,
     send: meta => call("SystemService/Restart", { meta, world, generation, all: !runs, ranks: listed ? firstRanks(runs, n) : [] }),
@@ -116,7 +116,7 @@ export const stopJob = ({ job = "", generation }) => confirm({
 export const retry = ({ job, generation }, tasks) => confirm({
   verb: "Retry",
   target: `${plural(tasks, "task")} of ${job}`,
-  effect: "The tasks that have failed or were stopped run again.",
+  effect: "Failed and stopped tasks will run again.",
   command: "muster job retry " + job,
   send: meta => call("JobService/ChangeJob", { meta, job, generation, retry: {} }),
 });
@@ -141,7 +141,7 @@ export function schedule({ name = "", places = [] }, verb) {
 export const returnGPU = (host, gpu) => confirm({
   verb: "Return",
   target: `GPU ${gpu} of ${host}`,
-  effect: "Ranks get this GPU again, without a check that it works.",
+  effect: "Ranks can be scheduled on this GPU again. Muster does not check that it works.",
   command: `muster uncordon ${quote(host)} --gpu ${quote(gpu)}`,
   send: meta => call("SystemService/ScheduleHost", { meta, host, gpus: [gpu] }),
 });
@@ -158,7 +158,7 @@ export const releaseBrake = () => confirm({
 export const transferLeader = () => confirm({
   verb: "Transfer",
   target: "leadership",
-  effect: "The server with the longest log becomes the leader. Writes wait for some milliseconds, and programs continue.",
+  effect: "The server with the longest log becomes the leader. Writes pause for a few milliseconds, and programs keep running.",
   command: "muster cluster transfer-leader",
   send: () => call("ClusterService/TransferLeader", {}),
 });

@@ -13,7 +13,7 @@ export class Refusal extends Error {
 }
 
 /** @param {unknown} error */
-export const refusal = error => error instanceof Refusal ? error : new Refusal("unreachable", "the server does not respond");
+export const refusal = error => error instanceof Refusal ? error : new Refusal("unreachable", "the server is not responding");
 
 /** Replaces the characters with which a text could reorder the text around it. */
 export const withoutBidi = (text = "") => text.replace(/[\u202a-\u202e\u2066-\u2069]/g, "\ufffd");

@@ -41,7 +41,7 @@ function banner() {
   const { data, error } = status(), others = data?.nodes?.filter(n => n.address && n.address !== location.host) ?? [];
   if (feed.locked) return null;
   if (error) {
-    return h("p", { class: "banner fill lost", role: "alert" }, `This page is out of date: ${error.message}. It keeps trying. `,
+    return h("p", { class: "banner fill lost", role: "alert" }, `This page is out of date: ${error.message}. Retrying… `,
       others.length > 0 && ["Other servers:", others.map(n => [" ", h("a", { href: `//${n.address}/${location.hash}` }, n.name)])]);
   }
   return data && !data.leader?.node && h("p", { class: "banner fill lost", role: "alert" },
@@ -56,7 +56,7 @@ function frame() {
       !stranger && h("div", { class: "tabs" }, TABS.map(t =>
         h("a", { href: "#/" + t.page, "aria-current": t === tab && "page" }, t.name, t.badge?.()))),
       !stranger && h("button", { class: "search", onClick: find }, sign({ sign: "find" }), h("span", null, "Find"), h("kbd", null, "/")),
-      h("button", { class: "quiet", "aria-label": "Light or dark", onClick: toggleTheme }, sign({ sign: "theme" })),
+      h("button", { class: "quiet", "aria-label": "Toggle dark mode", onClick: toggleTheme }, sign({ sign: "theme" })),
       name && h("button", { class: "quiet account", "aria-label": "Account: " + name, onClick: account }, sign({ sign: "user" }), h("span", null, name)))),
     h("main", null, banner(), feed.locked && h(Login, { again: !stranger }), !stranger && h(page === "w" ? WorldPage : tab.view, null)),
     !stranger && h("footer", null, h("button", { class: "quiet", onClick: help }, "Keys ", h("kbd", null, "?"))),
@@ -107,8 +107,8 @@ function help() {
       ["g, then j q u h e c", "Go to Jobs, Queue, Usage, Hosts, Events or Cluster"],
       ["j k Enter", "Move through a list, and open an entry"],
       ["n p", "Select the next or previous rank in trouble"],
-      ["← ↑ → ↓", "Move among the squares of the ranks"],
-      ["Space", "Pause the events"],
+      ["← ↑ → ↓", "Move around the rank grid"],
+      ["Space", "Pause the event list"],
       ["t", "Switch between light and dark"],
       ["Esc", "Go back"],
     ]), h("div", { class: "acts" }, button("Close", closeDialog))),

@@ -33,7 +33,7 @@ function columns(nodes) {
     ["Leader contact", n => n.role && n.role !== "NODE_ROLE_LEADER" && (Number(n.lastContactMs) < 0 ? "never" : count(n.lastContactMs) + " ms ago")],
     ["Not yet applied", n => n.role && entries(n.appliedIndex, committed)],
     ["Digest", n => n.digest && [h("code", null, n.digest.slice(0, 8)), dim(" at ", count(n.appliedIndex), " "), diverges(n, nodes) && state(look("failed", "bang", "differs"))]],
-    ["After the snapshot", n => n.role && entries(n.snapshotIndex, n.appliedIndex)],
+    ["Since last snapshot", n => n.role && entries(n.snapshotIndex, n.appliedIndex)],
     ["Free disk space", n => n.diskFreeBytes ? (Number(n.diskFreeBytes) / 2 ** 30).toFixed(1) + " GiB" : n.role && "none, or unknown"],
     ["Log write, p99", n => n.logWriteP99Ns && (Number(n.logWriteP99Ns) / 1e6).toFixed(1) + " ms"],
     ["Sessions", n => n.role && count(n.sessions)],
@@ -53,12 +53,12 @@ export function Cluster() {
   const recent = leaders().filter(e => Number(e.wallMs) > now() - 300_000).length, engaged = brake?.state === "STATE_ON";
   const agreement = nodes.some(n => diverges(n, nodes)) ? "but the states differ" : `${nodes.filter(n => n.ready).length} of ${plural(nodes.length, "server is", "servers are")} ready`;
   return [
-    head(leader?.node ? `${leader.node} leads, ${agreement}.` : "There is no leader.",
+    head(leader?.node ? `${leader.node} is the leader, ${agreement}.` : "There is no leader.",
       leader?.node && `Term ${leader.raftTerm}. ${plural(cluster.failureTolerance, "more server")} may fail. `, "Cluster ", h("code", null, cluster.clusterId), "."),
     h("ul", { class: "needs" }, cluster.alarms?.map(alarm => h("li", { class: "need hurt" }, h("div", null,
       sign({ sign: "bang", kind: "hurt" }), " ", capital(alarm.text), alarm.sinceUnixMs && dim(" (for ", since(alarm.sinceUnixMs), ")"), alarm.command && copy(alarm.command))))),
     leaders().length > 0 && leader?.node && card("Leaders", timeline([leaderLane()], Number(leaders()[0].wallMs)),
-      recent > RESTLESS && notes([`The leader has changed ${recent} times in five minutes. Check the servers' disks, processors and network.`])),
+      recent > RESTLESS && notes([`The leader has changed ${recent} times in five minutes. Check the servers' disks, CPUs and network.`])),
     h("section", { class: "card" },
       h("div", { class: "line spread" }, h("h2", null, "Servers"), me().mayChangeCluster && leader?.node && nodes.length > 1 && button("Transfer leadership…", transferLeader)),
       columns(nodes)),
@@ -66,7 +66,7 @@ export function Cluster() {
       card("Mass-expiry brake",
         h("p", { class: "say" }, state(engaged ? look("lost", "bang", `Engaged: ${count(brake.silent)} of ${count(brake.agents)} agents are silent`)
           : look("done", "check", brake?.state ? "Released" : "Armed"))),
-        notes([`It suspends expiries when more than ${count(settings.brakePercent)}% of the agents, and at least ${count(settings.brakeMinimum)}, fall silent at once.`]),
+        notes([`Leases stop expiring when more than ${count(settings.brakePercent)}% of the agents, and at least ${count(settings.brakeMinimum)}, stop reporting at once.`]),
         engaged && me().mayChangeCluster && h("div", { class: "acts" }, button("Release…", releaseBrake))),
       card("Settings", facts([
         ["Report interval", limit(t.reportIntervalNs)], ["Lease", limit(t.leaseNs)], ["Start timeout", limit(t.startNs)],

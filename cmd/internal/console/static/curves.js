@@ -21,7 +21,7 @@ const QUANTITIES = {
   KIND_STEPS: { name: "Steps a second", format: figure },
   KIND_GPU: { name: "GPUs busy", format: percent => Math.round(percent) + "%" },
   KIND_GPU_MEMORY: { name: "GPU memory", format: bytes },
-  KIND_CPU: { name: "Processors", format: cores => figure(Number(cores.toFixed(3))) },
+  KIND_CPU: { name: "CPUs", format: cores => figure(Number(cores.toFixed(3))) },
   KIND_MEMORY: { name: "Memory", format: bytes },
 };
 
@@ -42,7 +42,7 @@ function legend(stats, unit) {
     ranksWithLines(stats).map(line => entry(colourOf(stats, line), rankOf(line, unit))),
     hasMedian && [entry("median", "median of " + plural(stats.ranks, unit)), entry("range", "range")],
     restartsOf(stats).length > 0 && entry("restart", "new attempt"),
-    stats.saves && entry("save", "save"));
+    stats.saves && entry("save", "checkpoint"));
 }
 
 /**
@@ -118,10 +118,10 @@ export function curves(w, rank) {
 
   const length = stats ? pointsOf(stats) * Number(stats.intervalMs) : 0;
   const periods = PERIODS.filter(n => minutes > 0 || n * MINUTE < length);
-  const absence = ended(w) ? "No host has samples of this job." : "There are no samples yet.";
+  const absence = ended(w) ? "No host has samples for this job." : "There are no samples yet.";
   return h("section", { class: "card curves" },
     h("div", { class: "line" },
-      h("h2", null, "Curves", rank === undefined ? " per " + unitOf(w) : ` of ${unitOf(w)} ${rank}`),
+      h("h2", null, "Charts", rank === undefined ? " per " + unitOf(w) : ` for ${unitOf(w)} ${rank}`),
       periods.length > 0 && h("div", { class: "chips" },
         chip("last", "", "Whole job"),
         periods.map(n => chip("last", String(n), "Last " + duration(n * MINUTE * 1e6))))),

@@ -87,10 +87,10 @@ export function Events() {
   const matching = words ? events.filter(e => [e.world, e.job, e.machine, e.caller, eventLook(e).word, e.text].join(" ").toLowerCase().includes(words)) : events;
   const shown = lines(matching).filter(ofKind), unseen = feed.events.length - 1 - feed.events.lastIndexOf(events[events.length - 1]);
   return [
-    head("Events", plural(events.length, "event"), events.length > 0 && " since " + timeText(events[0].wallMs), ", the latest first."),
+    head("Events", plural(events.length, "event"), events.length > 0 && " since " + timeText(events[0].wallMs), ", newest first."),
     h("div", { class: "line" },
       h("div", { class: "chips" }, chip("kind", "", "All"), KINDS.map(([name]) => chip("kind", name, name))),
-      filter("Job, machine or words"),
+      filter("Job, machine or text"),
       button(ui.held ? `Resume (${count(unseen)} new)` : "Pause", togglePause)),
     eventList(shown, MAX_LINES, true),
     shown.length === 0 && notes(["No event matches."]),

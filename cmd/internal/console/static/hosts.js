@@ -34,7 +34,7 @@ const problem = host => host.cause ?? host.unwell ?? [
 const gpus = ({ name = "", gpus }) => gpus && card("GPUs", gpus.map(({ gpu: { device = "", model, outsider } = {}, out, cordon, whyOut }) =>
   h("p", { class: "item" }, h("b", null, "GPU ", device), " ", model && dim(model, " "),
     whyOut ? h("span", { class: "ink hurt" }, "is out", out && " since " + timeText(out.atUnixMs), ": ", plain(whyOut))
-      : outsider && "has a process from outside: " + plain(outsider), " ",
+      : outsider && "is used by a process outside Muster: " + plain(outsider), " ",
     me().mayScheduleHosts && (out || cordon) && button(`Return GPU ${device}…`, () => returnGPU(name, device)))));
 
 /** @param {Host} host */
@@ -87,7 +87,7 @@ function one(name) {
           ["In use", load(host)],
           ["Slots", host.spec?.devices && `${host.usedSlots ?? 0} / ${host.spec.slots ?? 0}`],
           ["GPUs", host.spec?.devices?.join(", ")],
-          ["Processors", cpus(host) && [cpus(host), dim(" requested")]],
+          ["CPUs", cpus(host) && [cpus(host), dim(" requested")]],
           ["Memory", memory(host) && [memory(host), dim(" requested")]],
           ["Memory used", measured(host)],
           ["Limits", host.spec?.features?.includes("limits") ? "Enforced" : ["Only counted", host.noLimits && dim(": ", host.noLimits)]],
@@ -103,10 +103,10 @@ function one(name) {
       h("div", { class: "stack" },
         gpus(host),
         card("Jobs", host.places?.map(({ world, firstRank = 0, ranks = 0, devices, owner }) => h("p", { class: "item" },
-          link(worldLink(world) + "/" + firstRank, nameOf(world)), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", of ", owner),
+          link(worldLink(world) + "/" + firstRank, nameOf(world)), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", owned by ", owner),
           devices && dim(", GPUs ", devices.join(", ")))) ?? notes(["None."])),
         card("Failures that began here in the last 24 hours", host.failures?.map(f => h("p", { class: "item" },
-          h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), nameOf(f.world)) : "A job of another team", " ", plain(f.text))).reverse() ?? notes(["None."])))),
+          h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), nameOf(f.world)) : "Another team's job", " ", plain(f.text))).reverse() ?? notes(["None."])))),
   ];
 }
 

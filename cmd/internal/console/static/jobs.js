@@ -73,7 +73,7 @@ function page() {
           ["Restarts", job.restarts],
           ["After", spec.after?.map(other => other.name).join(", ")],
           ["Primary", !isSingle(job) && spec.primary?.join(", ")],
-          ["At once", spec.array?.atOnce],
+          ["Concurrency limit", spec.array?.atOnce],
           ["Failure limit", spec.array?.maxFailed],
           ["Owner", job.owner],
           ["Team", job.team],

@@ -60,7 +60,7 @@ const focus = input => input?.focus();
 export function Login({ again }) {
   if (issued) { // the fields let a password manager offer to save the token
     return form(proceed, "Save your token",
-      notes(["The invitation is used up. You need this token for your next login, and it is shown only once."]),
+      notes(["The invitation has now been used. You need this token for your next login, and it is shown only once."]),
       copy(issued.token),
       field("Name", issued.name, redraw, { name: "username", autocomplete: "username" }),
       field("Token", issued.token, redraw, { name: "password", type: "password", autocomplete: "new-password" }),

@@ -76,7 +76,7 @@ class Tail {
       this.last = rest;
     }
     if (this.last.more && !request.aroundFailure) {
-      this.raw += "\n[The rank writes too fast for this page: its last lines follow.]\n";
+      this.raw += "\n[The rank is writing too fast for this page. Skipping to its latest lines.]\n";
       this.last = {};
     }
     return this;

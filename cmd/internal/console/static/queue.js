@@ -10,7 +10,7 @@ const hasOldRules = () => status().data?.state?.machineVersion === 1;
 
 /** Explains the absence of the scheduler, if that is why a query fails. @param {{error?: {code: string}}} q */
 export const upgradeNote = q => q.error?.code === "unimplemented" &&
-  "The cluster follows rules of version 1, which have no queue, teams or usage. `muster status` shows what the upgrade waits for. ";
+  "The cluster uses rules version 1, which has no queue, teams or usage. `muster status` shows what is blocking the upgrade. ";
 
 /** Only the leader has the queue. A new order causes no event, so it is polled. @param {string[]} worlds */
 const queue = (...worlds) => query("queue " + worlds, { on: e => Boolean(e.world), every: 5000, aside: worlds.length > 0 },
@@ -47,7 +47,7 @@ function teams() {
   const q = query("teams", { on: e => Boolean(e.world), every: 10_000, aside: true }, () => call("SystemService/Teams", { stale: true }));
   const list = q.data?.teams ?? [];
   return !upgradeNote(q) && card("Teams", !q.data ? pending(q) : [
-    list.length > 0 && grid("Teams", ["Team", "GPUs held / quota", "Slots held / quota", "Weight", "Default time", "Longest time", "Idle jobs stop after"],
+    list.length > 0 && grid("Teams", ["Team", "GPUs held / quota", "Slots held / quota", "Weight", "Default time", "Maximum time", "Idle jobs stop after"],
       list.map(({ team, gpus, slots, limits: l = {} }) => {
         const time = l.defaultTimeNs ?? l.maxTimeNs;
         return [teamName(team), share(gpus, l.gpus, l.maxGpus, l.maxGpusPerUser), share(slots, l.slots, l.maxSlots, l.maxSlotsPerUser),
@@ -60,7 +60,7 @@ function teams() {
 function waiting() {
   if (!status().data) return [head("Queue"), pending(status())];
   const q = hasLeader() ? queue() : null, pool = status().data?.state?.pool;
-  const unknown = q ? upgradeNote(q) : "Only a leader has the order of the queue, and there is none. ";
+  const unknown = q ? upgradeNote(q) : "The queue order is unavailable because the cluster has no leader. ";
   if (!q || unknown) return head("Queue", prose(unknown || ""), h("a", { href: ALL_JOBS + "&status=STATUS_PENDING" }, "Show the pending jobs"));
   if (!q.data || q.error) return [head("Queue"), pending(q)];
   const { worlds = [], total = 0, fair, nextPageToken } = q.data;
@@ -68,9 +68,9 @@ function waiting() {
     head(total ? plural(total, "job waits", "jobs wait") + " for hosts." : "No job waits for hosts.",
       pool?.gpus && `${count(pool.usedGpus)} of ${plural(pool.gpus, "GPU")} in use. `,
       pool?.slots && `${count(pool.usedSlots)} of ${plural(pool.slots, "slot")} in use. `,
-      `The order is by priority, then ${fair ? "recent usage, then " : ""}age.`),
+      `Jobs are ordered by priority, then ${fair ? "recent usage, then " : ""}age.`),
     worlds.length > 0 && table("queue", ["Job", "Needs", "Owner", "Team", "Waited", "Starts", "Why"], worlds.map(row)),
-    total > worlds.length && h("p", { class: "note" }, prose(nextPageToken ? "More jobs follow. `muster queue` lists them all."
+    total > worlds.length && h("p", { class: "note" }, prose(nextPageToken ? "There are more jobs. `muster queue` lists them all."
       : plural(total - worlds.length, "waiting job belongs", "waiting jobs belong") + " to other teams.")),
   ];
 }

@@ -19,7 +19,7 @@ function usage(w, p) {
   return !used ? [] : [
     ["Memory", p.usage && [bytes(used.memoryBytes ?? 0), asked && dim(" of ", bytes(asked))]],
     ["Peak memory", bytes(used.peakMemoryBytes ?? 0)],
-    ["Processor time", duration(used.cpuNs ?? 0)],
+    ["CPU time", duration(used.cpuNs ?? 0)],
     ["GPUs busy", used.gpus?.busyPercent !== undefined && [used.gpus.busyPercent + "%", used.gpus.idleNs && dim(" for ", duration(used.gpus.idleNs))]],
     ["GPU memory", used.gpus?.totalMemoryBytes && [bytes(used.gpus.memoryBytes ?? 0), dim(" of ", bytes(used.gpus.totalMemoryBytes))]],
   ];

@@ -297,7 +297,7 @@ export const leaders = () => query("leaders", { every: Infinity, on: e => e.kind
       if (!resume && !message.events) return events.slice(-MAX_LEADERS); // the watch is idle
     }
   }
-  throw new Error("the watch ends too early");
+  throw new Error("the event stream ended too early");
 }).data ?? [];
 
 /** @param {World} w @param {number[]} ranks */

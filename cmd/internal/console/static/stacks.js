@@ -16,7 +16,7 @@ const again = q => button("Dump again", () => q.busy || q.refresh());
 /** @param {RankDump} [rank] */
 const processes = rank => rank?.processes?.map(p => h("div", { key: p.pid, class: "process" },
   h("p", null, h("b", { class: "mono" }, plain(p.command)),
-    dim(` pid ${p.pid}, ${p.state}, processor time ${duration(p.cpuNs)}`)),
+    dim(` pid ${p.pid}, ${p.state}, CPU time ${duration(p.cpuNs)}`)),
   p.stack && h("pre", { class: "output", tabIndex: 0 }, plain(p.stack)),
   p.files && h("details", null,
     h("summary", null, plural(p.files.length, "open file")),
@@ -41,7 +41,7 @@ export function stacks(w, rank) {
 const group = ({ ranks = [], example }, index, unit) => h("details", { key: ranks[0], class: "earlier", open: index === 0 },
   h("summary", null,
     h("b", null, capital(ranksText(union(ranks.map(rank => [rank, rank + 1])), unit))), " ",
-    dim(ranks.length > 1 ? plural(ranks.length, "equal stack") : ["on ", example?.machine])),
+    dim(ranks.length > 1 ? plural(ranks.length, "identical stack") : ["on ", example?.machine])),
   processes(example),
   h("a", { href: rankLink(ranks[0]) }, `Show ${unit} `, ranks[0]));
 
@@ -52,7 +52,7 @@ export function groupedStacks(w) {
   const groups = q.data?.groups ?? q.data?.ranks?.map(example => ({ ranks: [example.rank ?? 0], example })) ?? [];
   return h("section", { class: "card focus stacks" },
     h("div", { class: "line" },
-      h("h2", null, "Stacks, the odd ones first"),
+      h("h2", null, "Stacks, outliers first"),
       again(q),
       button("Close", () => setOptions({ tab: "" }))),
     (q.error || !q.data) && pending(q),

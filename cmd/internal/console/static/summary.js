@@ -125,8 +125,8 @@ export function troubledJobs(mine) {
 function listHead(mine, days) {
   const own = troubledJobs(true).length, others = troubledJobs(false).length - own;
   return head(own ? plural(own, "job needs", "jobs need") + " you." : mine ? "My jobs" : "All jobs",
-    `Active jobs, and those that have ended in the last ${days > 1 ? days + " days" : "day"}. `,
-    others > 0 && h("a", { href: ALL_JOBS }, plural(others, "job of another owner is", "jobs of other owners are"), " in trouble."));
+    `Active jobs, and jobs that ended in the last ${days > 1 ? days + " days" : "day"}. `,
+    others > 0 && h("a", { href: ALL_JOBS }, plural(others, "job owned by someone else is", "jobs owned by others are"), " in trouble."));
 }
 
 export function jobList() {
@@ -142,7 +142,7 @@ export function jobList() {
   if (list.length > 5 * PAGE) Object.assign(q.options, { on: undefined, every: 30_000 });
   const shown = [false, true].flatMap(hasEnded => list.filter(job => isFinal(job.status) === hasEnded).slice(0, PAGE));
   return [
-    partial ? head("Jobs", "This list needs a leader of this release. For now it has only active jobs, of all owners.") : [
+    partial ? head("Jobs", "The full list needs a leader that runs this release. Showing only active jobs, for all owners.") : [
       listHead(mine, days),
       h("div", { class: "line" },
         h("div", { class: "chips" }, chip("all", "", "Mine"), chip("all", "1", "All")),
@@ -169,11 +169,11 @@ export function record(name, generation) {
   if (!job) return q && !q.error && [head(name), pending(q)];
   const title = [h("span", { class: "mono" }, (partsOf(job) && part?.world) || job.job), " ", pill(lookOf(part ?? job))];
   if (part && partsOf(job)) {
-    return head(title, "A part of job ", linkOf(job), ". ", part.exitCode && `Exit code ${part.exitCode}. `,
-      part.generation ? link(worldLink(part.world), "Show its output") : "It has not started, or its output is forgotten.");
+    return head(title, "Part of job ", linkOf(job), ". ", part.exitCode && `Exit code ${part.exitCode}. `,
+      part.generation ? link(worldLink(part.world), "Show its output") : "It has not started, or its output has been deleted.");
   }
   return [
-    head(title, job.onlyHistory ? "The history has only this record, and no output." : ["See ", linkOf(job), "."]),
+    head(title, job.onlyHistory ? "Only this history record remains. The output is no longer available." : ["See ", linkOf(job), "."]),
     card("Record", facts([
       ["Why", whereOrWhy(job)],
       ["Program", job.command],

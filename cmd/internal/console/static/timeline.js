@@ -52,7 +52,7 @@ export function timeline(lanes, from, until) {
 
 /** @param {World} w @param {import("./events.js").Line[]} lines */
 export function worldTimeline(w, lines) {
-  if (!lines.length) return notes(["The cluster has no events of this job."]);
+  if (!lines.length) return notes(["The cluster has no events for this job."]);
   const statuses = lines.filter(({ e }) => e.kind === "KIND_WORLD_STATUS" || e.kind === "KIND_WORLD_CREATED")
     .map(line => ({ ...line, look: STATUS[line.e.status ?? "STATUS_STARTING"] }))
     .filter((line, i, all) => line.look !== all[i - 1]?.look).map(line => ({ ...line, end: isFinal(line.e.status) }));

@@ -87,7 +87,7 @@ function accounts(totals) {
   return card("Where the GPU hours went",
     breakdown(all, ms => cell(ms) + " h"),
     grid("Accounts", ["Team", "User", ...parts.map(part => capital(part.name))], rows, "figures users"),
-    all.runningMs && notes(["Running is the time of programs that report no steps, so its useful share is unknown."]));
+    all.runningMs && notes(["Running time is from programs that do not report steps, so its productive share is unknown."]));
 }
 
 /** @param {Methods["SystemService/Usage"][1]} usage @param {number} first @param {number} length */
@@ -120,8 +120,8 @@ function report({ totals = [], days = [], truncated }, first, length) {
         ...list.length > 1 ? [[name, h("b", null, "all users"), ...numbers(list).map(n => n && h("b", null, n))]] : [],
         ...largestFirst(group(list, u => u.owner)).map(([owner, own]) => [name, owner, ...numbers(own)]),
       ]), "figures users"),
-    notes(["Lost hours are a part of the hours held: the time from a failure until the job is Live again."]),
-    truncated && notes(["The period has more teams or users than one answer holds, so some are missing. Choose a shorter period."])),
+    notes(["Lost hours are the time from a failure until the job is Live again. They are included in the totals."]),
+    truncated && notes(["This period has too many teams or users to show, so some are missing. Choose a shorter period."])),
     accounts(teams.flatMap(([, list]) => list).filter(chosen)),
   ];
 }
@@ -137,6 +137,6 @@ export function Usage() {
       `Since ${date(first)}. Days are in UTC.`),
     h("div", { class: "chips" }, PERIODS.map(n => chip("days", n === USUAL_PERIOD ? "" : String(n), n + " days"))),
     !q.data ? pending(q) : totals.length ? report(q.data, first, period + 1)
-      : notes(["No job has held hosts of the pool in this period. Jobs on reserved hosts do not count."]),
+      : notes(["No jobs used the pool's hosts in this period. Jobs on reserved hosts do not count."]),
   ];
 }

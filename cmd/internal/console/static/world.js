@@ -28,7 +28,7 @@ import {
 const MAX_GROUPS = 6;
 const MAX_RUNS = 10;
 /** Headings for causes that are no failure of a rank. @type {Record<string, string>} */
-const FAULTS = { FAULT_PREEMPTION: "Made room for another job", FAULT_TIME_LIMIT: "Time limit", FAULT_GROWTH: "Grew" };
+const FAULTS = { FAULT_PREEMPTION: "Preempted by another job", FAULT_TIME_LIMIT: "Time limit", FAULT_GROWTH: "Scaled up" };
 /** Names of the signals that usually warn, by their numbers on Linux. @type {Record<number, string>} */
 const SIGNALS = { 1: "HUP", 2: "INT", 10: "USR1", 12: "USR2", 15: "TERM" };
 
@@ -103,7 +103,7 @@ function why(w, isLatest, m, explained) {
     isLive && notes?.map(note => h("p", { class: "remark" }, prose(capital(note)))),
     cause && w.trouble?.text && h("p", { class: "remark" }, capital(plain(w.trouble.text))),
     cause?.machine ? evidence(w, cause, true) : lastLines(cause?.exit) || (hasOutput(w) && mainOutput(w)),
-    isConcealed(w) && h("p", { class: "note" }, "This job is private, so its output, stacks and curves are hidden."),
+    isConcealed(w) && h("p", { class: "note" }, "This job is private, so its output, stacks and charts are hidden."),
     facts([
       ["Where", cause?.machine && [h("a", { href: causeLink(w, cause) }, capital(unit), " ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
       ["Slow", w.slow && [h("a", { href: rankLink(w.slow.rank ?? 0) }, capital(unit), " ", w.slow.rank ?? 0), " on ", machine(w, w.slow.machine)]],
@@ -162,7 +162,7 @@ function attempts(w) {
   return (policy?.ranks || causes.length > 0) && frame("Attempts and earlier failures",
     facts([
       ["Attempt", w.attempt],
-      ["Restarts", policy?.ranks && [`${w.restarts ?? 0} of ${policy.maxRestarts ?? 0} used`, dim("; lost hosts and requests do not count")]],
+      ["Restarts", policy?.ranks && [`${w.restarts ?? 0} of ${policy.maxRestarts ?? 0} used`, dim("; lost hosts and requested restarts do not count")]],
       ["Time lost", !w.account && w.lostNs && duration(w.lostNs)],
     ]),
     causes.map((cause, i) => h("details", { key: cause.atNs, class: "earlier", open: isAround(cause) || (i === 0 && !causeOf(w) && route().rank < 0) },
@@ -184,13 +184,13 @@ function placement(w, m, explained) {
     ["Distinct hosts", spec.distinctHosts && "Yes"],
     ["GPUs", [gpus !== undefined && gpus + " per " + unit, w.gpus && count(w.gpus) + " held"].filter(Boolean).join(", ")],
     ["Own GPUs", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per " + unit],
-    ["Processors", milliCpus && processors(milliCpus) + " per " + unit],
+    ["CPUs", milliCpus && processors(milliCpus) + " per " + unit],
     ["Memory", memoryBytes && bytes(memoryBytes) + " per " + unit],
     ["Processes", maxProcesses && "at most " + count(maxProcesses) + " per " + unit],
     ["Host labels", labels(spec.on, "#/hosts")],
     ["Same label", spec.same],
     ["Priority", spec.priority],
-    ["Preemptible", spec.preemptible && "It may be stopped for others, and then waits again"],
+    ["Preemptible", spec.preemptible && "It may be preempted by other jobs, and then returns to the queue"],
     ["Master", w.masterPort && `${w.masterAddress}:${w.masterPort}`],
   ]));
 }
@@ -213,11 +213,11 @@ function specification(w) {
     ["Elastic", elastic && `${count(elastic.minProcs)} to ${plural(elastic.maxProcs, "rank")}${w.growsTo ? `, grows to ${count(w.growsTo)}` : ""}`],
     ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ${unitOf(w)}s restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`
       : stops ? `All ${unitOf(w)}s are stopped` : `The other ${unitOf(w)}s continue`],
-    ["Standby", exec?.standby && (restart?.firstAtOnce ? "yes, and the first restart has no pause" : "yes")],
+    ["Standby", exec?.standby && (restart?.firstAtOnce ? "yes, and the first restart is immediate" : "yes")],
     ["Collectives", exec?.watchCollectives && "Watched"],
     ["Timeouts", `lease ${limit(t.leaseNs)}, start ${limit(t.startNs)}, eviction ${limit(t.evictionNs)}, grace ${limit(t.procTimeoutNs)}`],
     ["Time limit", timeLimitNs && `${duration(w.timeUsedNs)} of ${limit(timeLimitNs)} used`],
-    ["At the limit", w.spec?.requeueAtLimit && `It queues again, up to ${plural(w.spec.requeueAtLimit, "time")}`],
+    ["At the limit", w.spec?.requeueAtLimit && `It is requeued, up to ${plural(w.spec.requeueAtLimit, "time")}`],
     ["Warning", warn && `Signal ${SIGNALS[warn.signal ?? 0] ?? warn.signal}, ${limit(warn.beforeNs)} before the limit`],
     ["Owner", w.owner],
     ["Unix user", w.unixUser],
@@ -233,7 +233,7 @@ export function WorldPage() {
   if (!run) {
     if (!history.data) return [head(nameOf(world)), pending(history)];
     return record(world, generation) || head(`There is no job ${world}${generation && "@" + generation}.`,
-      "It was never created, or its retention has passed. ", h("a", { href: ALL_JOBS }, "Show all jobs"));
+      "It was never created, or its retention period has expired. ", h("a", { href: ALL_JOBS }, "Show all jobs"));
   }
   // Progress causes no event, so the explanation is polled. Only the leader knows whether a
   // job idles on its GPUs, or can never start.

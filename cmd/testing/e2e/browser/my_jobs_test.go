@@ -47,7 +47,7 @@ func TestFailedTask(t *testing.T) {
 		p.visit("#/w/sweep-17/0")
 		p.see(".rank", "reading shard 17", "End of the output")
 		p.visit("#/w/sweep-1")
-		p.see(".head", "Completed", "A part of job sweep", "forgotten")
+		p.see(".head", "Completed", "Part of job sweep", "has been deleted")
 		p.visit("#/jobs?all=1")
 		p.see("main", "other-", "There are more jobs")
 	})
@@ -86,7 +86,7 @@ func TestJobList(t *testing.T) {
 		p.click(".chip", "90 days")
 		p.see(".lead", "90 days")
 		p.click(".jobs a[href*='@']", "speech")
-		p.see("main", "The history has only this record", "exited with code 17", "Ownerbob", "GPUs2")
+		p.see("main", "Only this history record remains", "exited with code 17", "Ownerbob", "GPUs2")
 		p.accessible("record")
 
 		s.muster("team set audio --max-gpus-per-user 3 --max-slots-per-user 0")
@@ -107,7 +107,7 @@ func TestJobsOfOldLeader(t *testing.T) {
 	play(t, func(s *stage) {
 		s.muster("submit --name sweep --array 0-9 --export NONE -- true")
 		p := s.enter(answering("ListJobs|FindJob", 501, `() => ({ code: "unimplemented", message: "refused" })`))
-		p.see(".lead", "needs a leader of this release")
+		p.see(".lead", "needs a leader that runs this release")
 		p.click(".jobs a", "sweep")
 		p.see(".head", "10 waiting")
 	})

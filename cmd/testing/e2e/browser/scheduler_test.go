@@ -44,7 +44,7 @@ func TestQueue(t *testing.T) {
 	play(t, func(s *stage) {
 		p := s.logIn(axe)
 		p.visit("#/usage")
-		p.see("main", "No job has held hosts")
+		p.see("main", "No jobs used the pool's hosts")
 		p.visit("#/queue")
 		p.see("main", "No job waits for hosts.", "muster team set")
 		s.share()
@@ -125,7 +125,7 @@ func TestPreemption(t *testing.T) {
 		p.see(".events li", "preemption")
 		p.keep("pending")
 		s.cue("save", "")
-		p.see(".why", "Made room for another job", "Position 1 of 1")
+		p.see(".why", "Preempted by another job", "Position 1 of 1")
 		p.click("summary", "Placement")
 		p.see(".facts div", "HostsNone")
 		p.miss(".why", "in the queue")
@@ -202,7 +202,7 @@ func TestOldRules(t *testing.T) {
 		p := s.logIn(answering("Queue|Teams|Usage", 501, `() => ({ code: "unimplemented", message: "refused" })`))
 		for _, page := range []string{"#/usage", "#/queue"} {
 			p.visit(page)
-			p.see(".lead", "rules of version 1", "muster status")
+			p.see(".lead", "rules version 1", "muster status")
 			p.miss("main", "Refused")
 		}
 		p.click(".lead a", "Show the pending jobs")
