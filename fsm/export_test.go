@@ -118,6 +118,11 @@ func (s *State) WorldAccounts() (all []WorldAccount) {
 // MaxPastBytes bounds a summary in the history, without its submitter.
 const MaxPastBytes = maxPastBytes + maxAccountBytes
 
+const (
+	MaxBatchBytes = maxBatchBytes
+	MaxIdentities = maxIdentities
+)
+
 // BoundsEnvironments reports whether a new environment would be refused if the stored ones took
 // 1 GiB. No golden log can be that large.
 func (s *State) BoundsEnvironments() bool {

@@ -108,6 +108,9 @@ func traceEntry(s *fsm.State, effects fsm.Effects) string {
 			if spawn := order.GetSpawn(); spawn != nil {
 				line += fmt.Sprintf(" order=%d,pmi=%t,only-devices=%t", order.Id, spawn.RelaysPmi, spawn.OnlyDevices)
 			}
+			if stop := order.GetStopRank(); stop != nil && stop.AtTimeLimit != nil {
+				line += fmt.Sprintf(" order=%d,at-limit=%t", order.Id, stop.GetAtTimeLimit())
+			}
 		}
 	}
 	if len(effects.Vacated) > 0 {
@@ -128,7 +131,26 @@ func traceEntry(s *fsm.State, effects fsm.Effects) string {
 	if s.BoundsEnvironments() {
 		line += " bounds"
 	}
+	if s.SendsMail() {
+		line += " mails"
+	}
+	if s.HasLeases() { // the traces before version 6 lack the count, too
+		line += fmt.Sprintf(" leases batch-records=%d", countBatchRecords(s))
+	}
 	return line
+}
+
+// countBatchRecords returns how many jobs of a listing have a BatchRecord.
+func countBatchRecords(s *fsm.State) (count int) {
+	list, _ := fsm.NewJobList(&musterv1.ListJobsRequest{}, 0)
+	for s.ListJobs(fsm.AllRights(), list) {
+	}
+	for _, job := range list.Answer().GetJobs() {
+		if job.Batch != nil {
+			count++
+		}
+	}
+	return count
 }
 
 // traceVacated returns the runs that hosts must end.

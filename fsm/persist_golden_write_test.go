@@ -51,7 +51,10 @@ func writeGoldens(t *testing.T, path string) {
 	writeGolden(t, archive, "upgrade_with_flags", leaveVersion1(fsm.MachineVersion).Log)
 	writeGolden(t, archive, "paused_without_spec", timerWithoutSpec(t, "pause", func(w *musterv1.WorldRecord) { w.PausedUntilNs = 2e9 }))
 	writeGolden(t, archive, "finish_without_spec", timerWithoutSpec(t, "finish", func(w *musterv1.WorldRecord) { w.CompletedSinceNs = 1 }))
-	writeGolden(t, archive, "history_largest", largestSummary(t))
+	writeGolden(t, archive, "history_largest", summaryAbove(t, fsm.MaxPastBytes))
+	writeGolden(t, archive, "history_largest_batch", summaryAbove(t, fsm.MaxPastBytes+fsm.MaxBatchBytes))
+	writeGolden(t, archive, "table_of_expired_identities", expiredIdentities(t))
+	writeGolden(t, archive, "gpus_in_groups", gpusInGroups(t))
 	writeGolden(t, archive, "again_with_logins", againWithLogins(t).Log)
 	writeGolden(t, archive, "execs_upgraded", execsOfVersion3(t, "upgrade"))
 	writeGolden(t, archive, "execs_restored", execsOfVersion3(t, "save A", "upgrade", "restore A"))
@@ -149,18 +152,61 @@ func timerWithoutSpec(t *testing.T, timer string, start func(*musterv1.WorldReco
 	return s.Log
 }
 
-// largestSummary restores a record of the history that needs the room of a submitter.
-func largestSummary(t *testing.T) []fsmtest.Logged {
+// summaryAbove restores a record of the history that is just larger than a size.
+func summaryAbove(t *testing.T, size int) []fsmtest.Logged {
 	return restoreEdited(t, []string{"term", "upsert w shape=1 exec", "stop w", "delete w"}, func(record *musterv1.Record) {
 		if past := record.GetPastJob(); past != nil {
 			summary := &musterv1.JobSummary{}
 			require.NoError(t, proto.Unmarshal(past.Summary, summary))
-			for len(past.Summary) <= fsm.MaxPastBytes {
+			for len(past.Summary) <= size {
 				summary.Reason += "."
 				past.Summary = marshal(summary)
 			}
 		}
 	}).Log
+}
+
+// expiredIdentities restores as many identities as a team may have, and invites one more after they
+// have expired. A log of so many invitations would be too large.
+func expiredIdentities(t *testing.T) []fsmtest.Logged {
+	s := playLines(t, []string{"term aaaa", "invite ann reader team=red ttl=1h lasting as=root", "save full"})
+	full := s.saved["full"]
+	var records [][]byte
+	for _, encoded := range full.records {
+		record := &musterv1.Record{}
+		require.NoError(t, proto.Unmarshal(encoded, record))
+		identity := record.GetAccess()
+		if identity == nil {
+			records = append(records, encoded)
+			continue
+		}
+		for i := range fsm.MaxIdentities / 2 {
+			identity.Name = fmt.Sprintf("u%05d", i)
+			copy(identity.Credential.Hash, identity.Name)
+			records = append(records, marshal(record))
+		}
+	}
+	full.records, full.header, full.trailer = fsmtest.Records(fsmtest.File(records))
+	for _, line := range []string{"restore full", "at 2h", "invite bob reader team=red lasting as=root"} {
+		_, err := s.line("quiet " + line)
+		require.NoError(t, err, line)
+	}
+	return s.Log
+}
+
+// gpusInGroups places two GPUs under one PCIe switch, although an earlier GPU is free.
+func gpusInGroups(t *testing.T) []fsmtest.Logged {
+	s := playLines(t, []string{"term", "join host:a slots=4 devices=0,1,2,3"})
+	report := &musterv1.GPUReport{Host: s.ref("host:a")}
+	for gpu := range 4 {
+		report.Gpus = append(report.Gpus, &musterv1.GPU{Device: fmt.Sprint(gpu), Locality: usualLocality(gpu)})
+	}
+	s.Apply(s.Answers(&musterv1.Answer{Body: &musterv1.Answer_Gpus{Gpus: report}}))
+	for _, line := range []string{"upsert one shape=1 exec devices=1", "upsert two shape=1 exec devices=2"} {
+		_, err := s.line("quiet " + line)
+		require.NoError(t, err, line)
+	}
+	return s.Log
 }
 
 // execsOfVersion3 lets execs displace the other events of a world, and then plays lines that move

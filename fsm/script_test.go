@@ -304,10 +304,16 @@ func (s *script) restore(name string) (string, error) {
 		return "", fmt.Errorf("no state was saved as %s", name)
 	}
 	id := []byte(name)
-	out := s.Apply(
-		&musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreBegin{RestoreBegin: &musterv1.RestoreBegin{Meta: s.meta(nil), RestoreId: id, Header: f.header}}},
-		&musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreChunk{RestoreChunk: &musterv1.RestoreChunk{RestoreId: id, Seq: 1, Packed: fsmtest.Pack(f.records)}}},
-		&musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{RestoreId: id, Trailer: f.trailer}}})
+	commands := []*musterv1.Command{
+		{Caller: root, Body: &musterv1.Command_RestoreBegin{RestoreBegin: &musterv1.RestoreBegin{Meta: s.meta(nil), RestoreId: id, Header: f.header}}},
+	}
+	const recordsPerChunk = 2000
+	for i, records := range slices.Collect(slices.Chunk(f.records, recordsPerChunk)) {
+		chunk := &musterv1.RestoreChunk{RestoreId: id, Seq: uint64(i + 1), Packed: fsmtest.Pack(records)}
+		commands = append(commands, &musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreChunk{RestoreChunk: chunk}})
+	}
+	commit := &musterv1.RestoreCommit{RestoreId: id, Trailer: f.trailer}
+	out := s.Apply(append(commands, &musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreCommit{RestoreCommit: commit}})...)
 	restored := out[len(out)-1].GetRestore()
 	if restored == nil {
 		return "", fmt.Errorf("not restored: %v", out)
