@@ -50,6 +50,7 @@ func (o tour) gpus() {
 	o.show("ps", "busy")
 	o.show("hosts", "g")
 	o.show("drain --by", "3h g")
+	o.show("drain --backfill", "--by 3h g")
 	o.show("uncordon --gpu", "2 g")
 	o.show("cordon --gpu", "2 g --reason test")
 	o.must("cancel busy --wait")

@@ -71,7 +71,18 @@ func observeRoutes(t *testing.T, p product, released []string) surface {
 			found[route] = true
 		}
 	}
+	addPagesOfAdministrators(found, startCluster(t, p, 1, ""))
 	return found
+}
+
+// addPagesOfAdministrators adds the routes that only a secured cluster serves.
+func addPagesOfAdministrators(found surface, c *site) {
+	token := strings.TrimSpace(c.must("access add admin --role operator --lasting"))
+	for _, page := range []string{"pprof/profile?seconds=1", "pprof/heap", "pprof/allocs", "pprof/goroutine", "pprof/mutex", "log"} {
+		if code, _ := requestAs(c.t, token, http.MethodGet, "https://"+c.addresses[0]+"/debug/"+page, ""); code == http.StatusOK {
+			found.add("GET /debug/%s", page)
+		}
+	}
 }
 
 // linkedMethods returns the paths of the methods of all services that this test imports.
@@ -117,9 +128,17 @@ func requestOf(path string) proto.Message {
 
 // request calls a server of the test, whose certificate has no public authority.
 func request(t *testing.T, method, url, body string) (code int, text string) {
+	return requestAs(t, "", method, url, body)
+}
+
+// requestAs sends a request with a token, unless that is empty.
+func requestAs(t *testing.T, token, method, url, body string) (code int, text string) {
 	q, err := http.NewRequest(method, url, strings.NewReader(body))
 	require.NoError(t, err)
 	q.Header.Set("Content-Type", "application/json")
+	if token != "" {
+		q.Header.Set("Authorization", "Bearer "+token)
+	}
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 	answer, err := (&http.Client{Transport: transport, Timeout: patience}).Do(q)
 	require.NoError(t, err)

@@ -17,7 +17,8 @@ const optionsOfAllocations = `job-name= J= chdir= D= time= t= nodes= N= ntasks= 
 	clusters= cluster= M= cluster-constraint= reservation= licenses= L= mcs-label= nice priority= time-min= tmp= propagate profile=
 	acctg-freq= power= reboot delay-boot= network= switches= contiguous spread-job use-min-nodes oversubscribe s no-kill k mem-bind=
 	mem_bind= cpu-freq= gpu-freq= gres-flags= extra-node-info= B= core-spec= S= thread-spec= sockets-per-node= cores-per-socket=
-	threads-per-core= ntasks-per-core= ntasks-per-socket= prefer=
+	threads-per-core= ntasks-per-core= ntasks-per-socket= prefer= segment= spread-segments consolidate-segments stepmgr
+	oom-kill-step extra=
 	container-image= container-mounts= container-workdir= container-env= container-name= container-mount-home no-container-mount-home
 	container-writable container-readonly container-remap-root no-container-remap-root no-container-entrypoint container-entrypoint-log `
 
@@ -76,7 +77,11 @@ func addVariablesOfBatchJobs(found surface, c *site) {
 	c.must("sbatch --wait --array 5 --ntasks 1 --ntasks-per-node 1 --cpus-per-task 2 --gpus-per-node 1 --account a --qos q --wrap",
 		"env >of-script; srun env >of-task")
 	c.must("salloc --ntasks 1 --time 10 --account a --qos q sh -c", "env -u MUSTER_SERVERS >of-command")
-	files := map[string]string{"the script of sbatch": "of-script", "a task of srun": "of-task", "the command of salloc": "of-command"}
+	c.must("sbatch --wait --gpus 1 --cpus-per-gpu 2 --wrap", "env | grep _PER_GPU >of-gpus")
+	files := map[string]string{
+		"the script of sbatch": "of-script", "a task of srun": "of-task", "the command of salloc": "of-command",
+		"the script of sbatch --cpus-per-gpu": "of-gpus",
+	}
 	for receiver, file := range files {
 		for _, line := range lines(c.read(file)) {
 			name, _, _ := strings.Cut(line, "=")
@@ -162,6 +167,8 @@ func addExitCodesOfSlurm(found surface, c *site) {
 	exits("sacctmgr: it is asked for a change", "sacctmgr add account lab")
 	exits("squeue: the job does not exist", "squeue -j"+absent)
 	exits("sacct: the job does not exist", "sacct -j"+absent)
+	exits("seff: the job has ended", "seff", strings.TrimSpace(c.must("sbatch --parsable --wait --wrap true")))
+	exits("seff: the job does not exist", "seff"+absent)
 	exits("scancel: the job does not exist", "scancel"+absent)
 	exits("scontrol: the job does not exist", "scontrol show job"+absent)
 
