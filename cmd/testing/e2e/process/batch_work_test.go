@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/bench/scratch"
 	"muster/cmd/testing/imagetest"
 	"muster/cmd/testing/need"
 )
@@ -31,6 +32,11 @@ import (
 //
 //	TEAM-held     an allocation of salloc
 //	TEAM-quit     a job of sbatch that has canceled itself
+//
+// Archives from v1.5.0 on also have these, and a drain of TEAM-closed that allows backfill:
+//
+//	TEAM-leased   a job of srun that has completed, with the lease of its caller
+//	TEAM-mailed   a canceled job with the default resources of its team, whose mail is still unsent
 //
 // Frozen archives contain this work, so a later release needs new names for what it adds.
 type batchWork struct{ poolWork }
@@ -58,6 +64,7 @@ var batchKeys = []string{
 	"steps", "script", "noTorchrun", "errorFile", "requeue", "askedRequeues", "wholeHosts", "avoidHosts", "onlyFailure",
 	"awaitsNamesakes", "terms", "submitted", "submittedPriorities", "taskStartedNs", "account", "ledger", "reporter",
 	"gpuAccount", "image", "mounts", "watchCollectives", "slow", "slowJobs", "verdict", "closesHost", "submitter",
+	"lease", "batch", "latestRun", "mail", "outbox", "backfill", "defaultMilliCpusPerGpu", "hasDefaultMemory",
 }
 
 func newBatchWork(t *testing.T, c *Cluster, team, dir string) batchWork {
@@ -79,6 +86,10 @@ func archivedBatchWork(t *testing.T, c *Cluster, dir string) (all []batchWork) {
 		if hasAllocation {
 			w.requireAllocation()
 			w.slurm(Binary(t), "scancel --name TEAM-held")
+		}
+		hasDefaults := hasAllocation && !strings.Contains(t.Name(), "e02c20e5")
+		if hasDefaults {
+			w.requireDefaults()
 		}
 		all = append(all, w)
 	}
@@ -151,9 +162,29 @@ func (w batchWork) beginForArchive() {
 	closed.administer("cordon TEAM")
 	closed.gpus.Xid(0, fallenOffTheBus)
 	w.requireFindings()
+	closed.administer("drain TEAM --by 20h --backfill")
 	agent.Kill()
 	w.run("cancel TEAM-slow --wait") // else a later leader withdraws the finding, and the state differs
 	w.allocate(binary)
+	w.slurm(binary, "srun --job-name TEAM-leased --nodelist TEAM --overcommit --export NONE /bin/true")
+	w.administer("team set TEAM --default-cpus-per-gpu 2 --default-memory-per-gpu 3G --default-memory-per-cpu 1G")
+	w.submit(binary, "--name TEAM-mailed --gpus 1 --mail-type END --mail-user ann@example.org", "true")
+	w.run("cancel TEAM-mailed --wait")
+	w.requireDefaults()
+}
+
+// requireDefaults checks that the team still has its default resources, and its job what it got.
+func (w batchWork) requireDefaults() {
+	w.t.Helper()
+	w.shows(`"defaultMilliCpusPerGpu": 2000`, "team list -o json")
+	w.shows(`"milliCpus": 2000`, "world get TEAM-mailed -o json")
+}
+
+// absentRelay returns the flags of a server whose mail stays unsent, since its relay is down.
+func absentRelay(t *testing.T) []string {
+	free, err := scratch.FreeAddresses(1)
+	require.NoError(t, err)
+	return []string{"--mail-relay", "smtp+insecure://" + free[0], "--mail-from", "muster@example.org", "--mail-domains", "example.org"}
 }
 
 // allocate submits TEAM-quit and TEAM-held, and returns the number of the allocation.

@@ -66,12 +66,12 @@ type agentArchive struct {
 }
 
 // openAgentArchive returns the cluster in dir. Its servers do not run yet.
-func openAgentArchive(t *testing.T, dir string) agentArchive {
+func openAgentArchive(t *testing.T, dir string, flags ...string) agentArchive {
 	reserveArchivedAddresses(t)
 	secret := filepath.Join(dir, "secret")
 	c := planned(t, client.Config{SecretFile: secret}, cluster.Plan{
 		Size: 3, Dir: dir, Addresses: archivedAddresses,
-		Flags: []string{"--secret-file", secret, "--lease", "10m", "--delivery-timeout", "10m"},
+		Flags: append([]string{"--secret-file", secret, "--lease", "10m", "--delivery-timeout", "10m"}, flags...),
 	})
 	return agentArchive{c, dir}
 }
@@ -136,7 +136,7 @@ func TestFormats_WriteAgents(t *testing.T) {
 	t.Setenv("MUSTER_CGROUPS", "off") // else the archive names control groups of this machine
 	dir := t.TempDir()
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, "secret"), tlsconf.NewSecret().Text()))
-	a := openAgentArchive(t, dir)
+	a := openAgentArchive(t, dir, absentRelay(t)...)
 	a.start(a.Servers...)
 	agents := []*Program{
 		a.startAgent("invited", "--login", a.asRoot("access", "add", "invited", "--role", "host")),

@@ -32,12 +32,13 @@ const archives = "testdata/formats"
 var logStores = []string{"boltdb", "wal"}
 
 // archived starts the server of an unpacked archive. run runs a verb against it that must succeed.
-func archived(t *testing.T, dir, store string) (c *Cluster, run func(...string) string) {
+func archived(t *testing.T, dir, store string, flags ...string) (c *Cluster, run func(...string) string) {
 	addresses, err := scratch.FreeAddresses(1)
 	require.NoError(t, err)
 	secret := filepath.Join(dir, "secret")
 	s := NewServer(t, "n1", addresses[0], "--secret-file", secret, "--log-store", store, "--open-metrics",
 		"--snapshot-bytes", "160000", "--lease", "10m", "--delivery-timeout", "10m")
+	s.Flags = append(s.Flags, flags...)
 	s.Dir = filepath.Join(dir, store)
 	c = &Cluster{t: t, Servers: []*Server{s}, access: client.Config{SecretFile: secret}}
 	c.client = c.Client()
@@ -113,7 +114,7 @@ func TestFormats_WriteServers(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, "secret"), tlsconf.NewSecret().Text()))
 	for _, store := range logStores {
-		c, run := archived(t, dir, store)
+		c, run := archived(t, dir, store, absentRelay(t)...)
 		agents := []*Program{startArchivedHost(t, c)}
 		work := func(part string) teamWork {
 			for _, w := range [][2]string{{"live", "exec sleep 600"}, {"completed", "true"}, {"ended", "exit 17"}} {
