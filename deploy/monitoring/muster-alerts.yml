@@ -98,7 +98,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has less than 4 GiB free"
-          description: "Free space. Below --min-free, a leader hands over to a voter with room, or else refuses new worlds and members."
+          description: "Free space. Below --min-free, a leader hands over to a voter with free space, or else refuses new worlds and members."
           manual: deploy/docs/runbooks/disk-full.md
 
       - alert: MusterDiskSlow

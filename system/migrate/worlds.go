@@ -113,7 +113,7 @@ func (s *state) end(w *world, status musterv1.Status, reason string) {
 	}
 	parts, complete := s.packer.Pack(w.Generation, w.procs)
 	if !complete {
-		s.noteChange("world %s keeps the outcomes of only some ranks, since their room is full", w.World)
+		s.noteChange("world %s keeps the outcomes of only some ranks, because the space for them is full", w.World)
 	}
 	s.outcomes, s.ended = append(s.outcomes, parts...), append(s.ended, w.WorldRecord)
 	delete(s.byName, w.World)

@@ -24,7 +24,7 @@ func (r *Result) adviseBackfill(w *world) string {
 		return "; with a --time it may fit in before"
 	}
 	if !w.isPreemptible && r.wouldStart(w, true, endNs, r.pass.withLoans(w, endNs)) {
-		return "; with --preemptible it may use that room meanwhile"
+		return "; with --preemptible it may use that capacity meanwhile"
 	}
 	return ""
 }

@@ -94,7 +94,7 @@ func (r *Result) whyNoRoom(w *world, why *reason) string {
 	case d.places() > maxGangPlaces:
 		return fmt.Sprintf("they would have %d groups of ranks: at most %d, so raise --procs-per-host", d.places(), maxGangPlaces)
 	}
-	return fmt.Sprintf("they need %s, and the free room cannot take them all", sum) + printReservation(why)
+	return fmt.Sprintf("they need %s, and they do not all fit into the free capacity", sum) + printReservation(why)
 }
 
 // fitsAlone reports whether a member would fit if all hosts were idle.

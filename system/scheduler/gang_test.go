@@ -39,7 +39,7 @@ func TestGang_WaitsUntilAllFit(t *testing.T) {
 	p.pair("job", 2, gpus(1))
 	require.Equal(t, []string{"job-0", "job-1"}, p.queue())
 	for _, world := range p.queue() {
-		p.waits(world, "2 replicas start together: they need 4 slots with 4 GPUs, and the free room cannot take them all; reserved")
+		p.waits(world, "2 replicas start together: they need 4 slots with 4 GPUs, and they do not all fit into the free capacity; reserved")
 		require.Equal(t, time.Hour+stopTime, p.startsIn(world))
 		require.Equal(t, musterv1.Status_STATUS_PENDING, p.World(world).Record.Condition.Status)
 	}
@@ -59,7 +59,7 @@ func TestGang_BackfillsOnlyIfAllEndInTime(t *testing.T) {
 	p.create("first", 2, limit(time.Hour))
 	p.create("large", 4)
 	p.gang(newRequest("short", 1, limit(time.Minute)), newRequest("long", 1, limit(2*time.Hour)))
-	p.waits("short", "2 replicas start together: the free room is reserved for an earlier job; with --preemptible it may use that room meanwhile")
+	p.waits("short", "2 replicas start together: the free capacity is reserved for an earlier job; with --preemptible it may use that capacity meanwhile")
 	p.pair("quick", 1, limit(time.Minute))
 	require.Equal(t, []string{"large", "short", "long"}, p.queue())
 }

@@ -66,7 +66,7 @@ func TestUserLimit_KeepsRoomOnlyFromThatUser(t *testing.T) {
 	p.waits("large", "ann holds 3 GPUs, it needs 4 more, and each user of team vision may hold 4 (max-gpus-per-user)")
 	p.Run(2 * reserveAfter)
 	p.create("small", 1, gpus(1), asAnn)
-	p.waits("small", "the room within the limit per user is kept for an earlier job of ann")
+	p.waits("small", "the capacity within the limit per user is kept for an earlier job of ann")
 	p.create("other", 4, gpus(1), asBob, priority(-1))
 	require.True(t, p.Runs("other"))
 	p.Exit("first", 0)

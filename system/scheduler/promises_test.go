@@ -250,7 +250,7 @@ func TestLoan_IsTheOnlyRightOfAPromotedWorld(t *testing.T) {
 	p.create("early", 1, preemptible)
 	p.Run(2 * day)
 	p.create("firm", 1)
-	p.waits("firm", "the free room is reserved for an earlier job; with --preemptible it may use that room meanwhile")
+	p.waits("firm", "the free capacity is reserved for an earlier job; with --preemptible it may use that capacity meanwhile")
 	p.Gang(func() { // this also saves and loads the state
 		p.create("one", 1, preemptible)
 		p.create("two", 1, preemptible)

@@ -82,12 +82,12 @@ func TestBackfill_StartsWorldsThatEndInTime(t *testing.T) {
 	require.Equal(t, time.Hour+stopTime, p.startsIn("big"))
 
 	p.create("endless", 1)
-	p.waits("endless", "the free room is reserved for an earlier job; with a --time it may fit in before")
+	p.waits("endless", "the free capacity is reserved for an earlier job; with a --time it may fit in before")
 	p.create("long", 1, limit(time.Hour+time.Second))
 	p.create("grace", 1, limit(59*time.Minute), func(r *request) { r.Timeouts = &musterv1.Timeouts{ProcTimeoutNs: int64(2 * time.Minute)} })
 	p.create("backoff", 1, limit(54*time.Minute), restarts(all, time.Minute)) // it may pause for 1, 2 and 4 minutes
 	for _, world := range []string{"long", "grace", "backoff"} {
-		p.waits(world, "the free room is reserved for an earlier job; with --preemptible it may use that room meanwhile")
+		p.waits(world, "the free capacity is reserved for an earlier job; with --preemptible it may use that capacity meanwhile")
 	}
 	p.create("short", 1, limit(53*time.Minute), restarts(all, time.Minute))
 	p.has("short", "a:1")
@@ -162,7 +162,7 @@ func TestReservation_HoldsRoomWithinTheTeam(t *testing.T) {
 	p.create("runs", 2, team("vision"), limit(time.Hour))
 	p.create("big", 4, team("vision"), gpus(1))
 	p.create("long", 1, team("vision"), limit(2*time.Hour))
-	p.waits("long", "the room of team vision is reserved for an earlier job of that team; with --preemptible it may use that room meanwhile")
+	p.waits("long", "the capacity of team vision is reserved for an earlier job of that team; with --preemptible it may use that capacity meanwhile")
 	p.create("short", 1, team("vision"), limit(time.Minute))
 	p.create("other", 5, team("audio"))
 	require.Equal(t, []string{"big", "long"}, p.queue())

@@ -286,7 +286,7 @@ func (r restraints) describe(w *world) string {
 	if r == avoidsSuspects {
 		return "its array " + fsm.DescribeAvoided(w.Suspects.Hosts)
 	}
-	return "the free room is kept for ranks that use the GPUs of its hosts"
+	return "the free capacity is kept for ranks that use the GPUs of its hosts"
 }
 
 // leaveGPUHosts moves ranks without GPUs to hosts without GPUs, as far as those have room. It

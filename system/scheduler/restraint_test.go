@@ -14,7 +14,7 @@ import (
 	"muster/system/scheduler"
 )
 
-const keptForGPUs = "the free room is kept for ranks that use the GPUs of its hosts"
+const keptForGPUs = "the free capacity is kept for ranks that use the GPUs of its hosts"
 
 func defaultSlots(gpus, processors int) *musterv1.HostSpec {
 	offer := fsmtest.GPUHost(gpus, gpus)

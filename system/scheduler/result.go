@@ -239,12 +239,12 @@ func (r *Result) why(w *world, why *reason) string {
 	case overLimit:
 		return r.whyLimited(w, why)
 	case isBehind:
-		return "the free room is reserved for an earlier job" + r.adviseBackfill(w)
+		return "the free capacity is reserved for an earlier job" + r.adviseBackfill(w)
 	case isBehindInTeam:
-		text := fmt.Sprintf("the room of team %s is reserved for an earlier job of that team", w.Record.Team)
+		text := fmt.Sprintf("the capacity of team %s is reserved for an earlier job of that team", w.Record.Team)
 		return text + r.adviseBackfill(w)
 	case isBehindOwn:
-		return "the room within the limit per user is kept for an earlier job of " + w.Record.Owner
+		return "the capacity within the limit per user is kept for an earlier job of " + w.Record.Owner
 	case hasVictims:
 		return plural(why.victims, "preempted job") + " must end first"
 	case pauses:
@@ -391,7 +391,7 @@ func printReservation(why *reason) (text string) {
 	if why.isReserved {
 		text += "; reserved"
 	} else if why.victimsAreReserved {
-		text += "; the room of jobs that it may preempt is reserved for an earlier job"
+		text += "; the capacity of jobs that it may preempt is reserved for an earlier job"
 	}
 	if why.awaitsMinRun {
 		text += "; min-run still protects jobs that it may preempt"

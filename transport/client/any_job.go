@@ -78,7 +78,7 @@ func (c *Cluster) CancelJob(ctx context.Context, found *musterv1.FindJobResponse
 	if _, ended := FoundOutcome(found); ended || err != nil {
 		return false, err
 	}
-	return false, fmt.Errorf("cannot cancel %s: it does not run now, and its job may still start it; cancel job %s", name, job.GetJob())
+	return false, fmt.Errorf("cannot cancel %s: it is not running, and its job may still start it; cancel job %s", name, job.GetJob())
 }
 
 // Repeated is the result of RepeatJob.

@@ -43,7 +43,7 @@ func NewEnvironment(variables map[string]string) (*musterv1.Environment, error) 
 		size += len(name) + len(variables[name]) + len("=\x00")
 	}
 	if size > maxEnvironment {
-		return nil, fmt.Errorf("the environment has %d KiB, and at most %d can travel: the largest variables are %s",
+		return nil, fmt.Errorf("the environment has %d KiB, and at most %d KiB are allowed: the largest variables are %s",
 			(size+1023)>>10, maxEnvironment>>10, largestVariables(names, variables))
 	}
 	if size == 0 {
@@ -73,7 +73,7 @@ func NewScriptEnvironment(variables map[string]string, script []byte) (*musterv1
 	e = &musterv1.Environment{Variables: e.GetVariables(), Script: packScript(script)}
 	if len(e.Variables)+len(e.Script) > maxEnvironment {
 		return nil, fmt.Errorf("cannot store the script: it has %d KiB when compressed, the environment has %d KiB, "+
-			"and at most %d KiB can travel together; export fewer variables, or %s",
+			"and at most %d KiB are allowed in total; export fewer variables, or %s",
 			(len(e.Script)+1023)>>10, (len(e.Variables)+1023)>>10, maxEnvironment>>10, remedy)
 	}
 	return e, nil

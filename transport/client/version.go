@@ -120,9 +120,9 @@ func upgradeRemedy(status *musterv1.StatusResponse, needed uint32) string {
 			old = append(old, n.GetName())
 		}
 	}
-	remedy := "begin them with 'muster cluster transfer-leader'"
+	remedy := "activate them with 'muster cluster transfer-leader'"
 	if len(status.GetNodes()) == 1 {
-		remedy = "begin them by restarting the server"
+		remedy = "activate them by restarting the server"
 	}
 	if len(old) > 0 {
 		remedy = "upgrade or start " + strings.Join(old, ", ") + ", then " + remedy

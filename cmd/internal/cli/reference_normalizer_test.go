@@ -57,8 +57,8 @@ var volatile = []struct {
 	{regexp.MustCompile(`[\w.-]+@[\w.-]*\w`), "root@n1"},
 	{regexp.MustCompile(`\bsecured by [0-9a-v]{4}\b`), "secured by 7c1e"},
 	{regexp.MustCompile(`\bthe secret [0-9a-v]{4}\b`), "the secret 91aa"},
-	{regexp.MustCompile(`process \d+ \(train.sh\): .*\n(    .*\n)+`), "process 4711 (train.sh): sleeping, processor time 10ms\n    files: /dev/null, pipe:[815], pipe:[815], /srv/train/train.sh\n    | do_wait\n"},
-	{regexp.MustCompile(`process \d+ \(sleep\): .*\n(    .*\n)+`), "process 4712 (sleep): sleeping, processor time 0s\n    files: /dev/null, pipe:[815], pipe:[815]\n    | hrtimer_nanosleep\n"},
+	{regexp.MustCompile(`process \d+ \(train.sh\): .*\n(    .*\n)+`), "process 4711 (train.sh): sleeping, CPU time 10ms\n    files: /dev/null, pipe:[815], pipe:[815], /srv/train/train.sh\n    | do_wait\n"},
+	{regexp.MustCompile(`process \d+ \(sleep\): .*\n(    .*\n)+`), "process 4712 (sleep): sleeping, CPU time 0s\n    files: /dev/null, pipe:[815], pipe:[815]\n    | hrtimer_nanosleep\n"},
 	{regexp.MustCompile(`(?m)^(Time used: +)\S+`), "${1}3s"},
 	{regexp.MustCompile(`(?m)^(Usage: +)2 days$`), "${1}1 day"}, // the session may span midnight
 	{regexp.MustCompile(`\bhas run for \w+`), "has run for 3s"},
@@ -66,7 +66,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`(?m)^Total since \S+ (.* and )\S+`), "Total since 2026-10-24 ${1}0.25"},
 	{regexp.MustCompile(`(?m) 0/[\d.]+ +0/[\d.]+[MGT]\b`), " 0/16  0/60.8G"}, // processors and memory of a host
 	{regexp.MustCompile(`(?m)  (enforced|only counted.*?)  +(yes|no|no: .*)$`), "  enforced  yes"},
-	{regexp.MustCompile(`(?m)^.* memory and processors are only counted, .*\n`), ""},
+	{regexp.MustCompile(`(?m)^.* memory and CPUs are only counted, .*\n`), ""},
 	{regexp.MustCompile(`(?m)^note: (LIMITS|IMAGES) of .*\n`), ""},                              // what this machine lacks
 	{regexp.MustCompile(`(?m)^(\d+ +Alive .*?)(?: +\S+){3}( +\S+)$`), "$1  212K  212K  10ms$2"}, // the usage of a rank
 	{regexp.MustCompile(`(?m)^(\d+ +(?:Failed|Stopped|Completed) .*?)(?: +\S+){3}( +\S+)$`), "$1  -  1.5M  10ms$2"},

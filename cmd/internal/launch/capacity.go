@@ -32,7 +32,7 @@ func checkCapacity(spec *musterv1.WorldSpec, offer *musterv1.HostSpec, inSlurm b
 	}{
 		{"--gpus", "too few GPUs", gpuRemedy, uint64(resources.GetGpus()), uint64(len(offer.GetDevices())), count},
 		{"--devices", "too few GPUs", gpuRemedy, uint64(spec.GetExec().GetDevicesPerProc()), uint64(len(offer.GetDevices())), count},
-		{"--cpus", "too few processors", cpuRemedy, uint64(resources.GetMilliCpus()), uint64(offer.GetMilliCpus()), render.CPUsText},
+		{"--cpus", "too few CPUs", cpuRemedy, uint64(resources.GetMilliCpus()), uint64(offer.GetMilliCpus()), render.CPUsText},
 		{"--memory", "too little memory", memoryRemedy, resources.GetMemoryBytes(), offer.GetMemoryBytes(), render.MemoryText},
 	} {
 		if r.perRank > r.offered/ranks {

@@ -95,7 +95,7 @@ func (h *handover) attempt(ctx context.Context, successor string) {
 	h.lastAttempt = time.Now()
 	h.pause = min(max(2*h.pause, minHandoverPause), maxHandoverPause)
 	if err != nil {
-		h.n.log.Warn("the voter with room has not taken over", "error", err, "retry", h.pause)
+		h.n.log.Warn("the voter with free disk space has not taken over", "error", err, "retry", h.pause)
 	}
 }
 

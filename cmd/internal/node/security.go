@@ -128,7 +128,7 @@ func (n *Node) noteRejection(address string, err error) {
 	}
 	why := err.Error()
 	if errors.Is(err, tlsconf.ErrNoTLS) {
-		why = "it speaks no TLS; start it with the cluster's secret, and without --insecure"
+		why = "it does not use TLS; start it with the cluster's secret, and without --insecure"
 	}
 	before, _ := n.guard.rejected.Swap(address, why)
 	if before != why {

@@ -26,7 +26,7 @@ func (n *Node) refuseGrowth(c *musterv1.Command) *musterv1.Refusal {
 	return &musterv1.Refusal{
 		Reason: musterv1.Reason_REASON_DISK, Number: number,
 		Message: fmt.Sprintf("the disk of the leader, node %s, is short of space: %s are free, --min-free is %s; it hands over "+
-			"if a healthy voter has room; otherwise free some space, and try again", n.cfg.Name, mebibytes(space.Free), mebibytes(space.Min)),
+			"if a healthy voter has free space; otherwise free some space, and try again", n.cfg.Name, mebibytes(space.Free), mebibytes(space.Min)),
 	}
 }
 

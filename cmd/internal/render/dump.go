@@ -34,7 +34,7 @@ func rankDumpText(t *Buffer, r *musterv1.RankDump, group []uint32) {
 		t.Line("  %d ranks have these stacks: %s", len(group), id.FormatRuns(id.AppendRuns(nil, group))) // as ranges, such as 0-7
 	}
 	for _, p := range r.GetProcesses() {
-		t.Line("  process %d (%s): %s, processor time %v",
+		t.Line("  process %d (%s): %s, CPU time %v",
 			p.GetPid(), OneLine(p.GetCommand()), OneLine(p.GetState()), time.Duration(p.GetCpuNs()))
 		t.Line("    files: %s", OneLine(strings.Join(p.GetFiles(), ", ")))
 		for line := range strings.Lines(p.GetStack()) {

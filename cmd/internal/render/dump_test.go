@@ -18,7 +18,7 @@ func TestDumpText(t *testing.T) {
 		{Ranks: []uint32{3}, Example: odd}, {Ranks: []uint32{0, 1, 2}, Example: usual},
 	}})
 	require.Equal(t, `Rank 3 on b, no output in its log
-  process 7 (py thon): running, processor time 0s
+  process 7 (py thon): running, CPU time 0s
     files: -
     | <b>%s [2J (a.py:1)
 Rank 0 on a, no output in its log

@@ -36,7 +36,7 @@ var quantities = []quantity{
 	{musterv1.Curve_KIND_STEPS, "steps a second", "steps_per_second", rateText},
 	{musterv1.Curve_KIND_GPU, "use of GPUs", "gpu_percent", func(v float64) string { return fmt.Sprintf("%.0f%%", v) }},
 	{musterv1.Curve_KIND_GPU_MEMORY, "memory of GPUs", "gpu_memory_bytes", meanBytesText},
-	{musterv1.Curve_KIND_CPU, "processors", "cpus", rateText},
+	{musterv1.Curve_KIND_CPU, "CPUs", "cpus", rateText},
 	{musterv1.Curve_KIND_MEMORY, "memory", "memory_bytes", meanBytesText},
 }
 

@@ -23,7 +23,7 @@ import (
 )
 
 // ErrNoJob means that this process does not run below a node.
-var ErrNoJob = errors.New("this is no job of 'muster sbatch'")
+var ErrNoJob = errors.New("this is not a job of 'muster sbatch'")
 
 // ErrOtherJob means that --jobid is not the job of this process, so the step needs a Visit.
 var ErrOtherJob = errors.New("that is another job")

@@ -31,7 +31,7 @@ func rankOf(host string) (uint32, error) {
 	rank, err := strconv.ParseUint(number, 10, rankBits)
 	if !ok || err != nil || rank == 0 {
 		return 0, fmt.Errorf(
-			"host %.80q is no place of this world: omit --host and --hostfile, since Muster gives mpirun its hosts", host)
+			"host %.80q does not run a rank of this world: omit --host and --hostfile, since Muster gives mpirun its hosts", host)
 	}
 	return uint32(rank), nil
 }

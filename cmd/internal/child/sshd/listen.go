@@ -157,7 +157,7 @@ func (s *server) forwardSocket(request *ssh.Request, path string) error {
 func listenPrivately(path string) (net.Listener, error) {
 	isAbstract := path == "" || path[0] == '@' // such a socket has no mode
 	if isAbstract || strings.ContainsRune(path, 0) {
-		return nil, fmt.Errorf("%.120q is no path of a file", path)
+		return nil, fmt.Errorf("%.120q is not the path of a file", path)
 	}
 	cfg := net.ListenConfig{Control: func(_, _ string, conn syscall.RawConn) error {
 		// Linux gives the file the mode of the socket, so no other user can connect before a chmod.

@@ -68,8 +68,8 @@ func newJobWait(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wait JOB [--for live|completed|ended]",
 		Short: "Wait until a job is live, completed or ended",
-		Long: `Wait until a job is live, completed, or ended with any outcome. If you pass the name of a world, the
-command waits for that world.
+		Long: `Wait until a job reaches the state that you select with --for. The state "ended" includes failure and
+cancellation. If you pass the name of a world, the command waits for that world.
 
 The command waits indefinitely unless you specify --timeout. The exit code is 1 if the condition can
 no longer be met, and 4 if the timeout expires.`,

@@ -136,7 +136,7 @@ func (f *hostFlags) checkDevices(devices []string, log hclog.Logger) error {
 func (f *hostFlags) warnOfExcess(offer *musterv1.HostSpec, log hclog.Logger) {
 	// With --world, the agent instead checks the processors whenever it is given ranks.
 	if err := hardware.CheckProcessors(offer.Slots); err != nil && !f.isReserved() {
-		log.Warn("the slots outnumber the allowed processors", "reason", err)
+		log.Warn("there are more slots than allowed CPUs", "reason", err)
 	}
 	if _, memory := hardware.Capacity(); offer.MemoryBytes > memory {
 		log.Warn("--memory is more than this machine or container has, so the kernel may kill ranks",

@@ -41,7 +41,7 @@ func (a *Agent) openGroups() {
 		a.groups, err = cgroup.Open(a.groupsConfig())
 		if err != nil {
 			a.noLimits = err.Error()
-			a.log.Info("memory and processors are only counted, and ranks have no limits", "reason", err)
+			a.log.Info("memory and CPUs are only counted, and ranks have no limits", "reason", err)
 		}
 	}
 	if a.groups != nil {
@@ -132,6 +132,6 @@ func (a *Agent) warnOfTooFewProcessors(rank *client.Rank) {
 		return
 	}
 	if err := hardware.CheckProcessors(rank.Order.GetLocalWorldSize()); err != nil {
-		a.logOf(rank).Warn("the ranks outnumber the allowed processors", "reason", err)
+		a.logOf(rank).Warn("there are more ranks than allowed CPUs", "reason", err)
 	}
 }

@@ -25,7 +25,7 @@ func checkProcessors(ranks, allowed, online int, inSlurm bool) error {
 	if inSlurm {
 		remedy = fmt.Sprintf("give srun and sbatch --cpus-per-task %d or more", ranks)
 	}
-	return fmt.Errorf("%d ranks share only %d of this machine's %d processors: %s", ranks, allowed, online, remedy)
+	return fmt.Errorf("%d ranks share only %d of this machine's %d CPUs: %s", ranks, allowed, online, remedy)
 }
 
 // countProcessors counts a list of the kernel, such as "0-3,8". It returns 0 for any other text.

@@ -8,7 +8,7 @@ import (
 
 func TestCheckProcessors(t *testing.T) {
 	require.EqualError(t, checkProcessors(8, 1, 64, true),
-		"8 ranks share only 1 of this machine's 64 processors: give srun and sbatch --cpus-per-task 8 or more")
+		"8 ranks share only 1 of this machine's 64 CPUs: give srun and sbatch --cpus-per-task 8 or more")
 	require.ErrorContains(t, checkProcessors(3, 2, 4, false), "widen the CPU affinity")
 	require.NoError(t, checkProcessors(8, 8, 64, true))
 	require.NoError(t, checkProcessors(3, 2, 2, false), "a whole laptop")

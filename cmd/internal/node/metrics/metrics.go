@@ -66,7 +66,7 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 			Name: "muster_grpc_requests_total", Help: "Completed gRPC calls, by method and code.",
 		}, []string{"method", "code"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "muster_grpc_request_duration_seconds", Help: "Time to answer a call that is no stream, by method.",
+			Name: "muster_grpc_request_duration_seconds", Help: "Time to answer a unary call, by method.",
 			Buckets: prometheus.ExponentialBuckets(0.00025, 2.5, 12),
 		}, []string{"method"}),
 		broken: prometheus.NewCounter(prometheus.CounterOpts{

@@ -38,7 +38,7 @@ var ofUsage = []metric{
 		func(u Usage) float64 { return u.CPUSeconds }),
 	perHost("muster_host_rank_memory_bytes", "Memory that the ranks of a host use, without the page cache.",
 		func(h Host) int { return int(h.Usage.MemoryBytes) }),
-	perHost("muster_host_limits_enforced", "1 if a host confines its ranks in control groups, 0 if it only counts.",
+	perHost("muster_host_limits_enforced", "1 if a host confines its ranks in cgroups, 0 if it only counts.",
 		func(h Host) int { return int(oneIf(slices.Contains(h.Spec.GetFeatures(), "limits"))) }),
 }
 

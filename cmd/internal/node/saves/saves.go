@@ -75,7 +75,7 @@ func (s *Saver) Stats() Stats {
 	defer s.mu.Unlock()
 	stats := s.stats
 	if !s.busySince.IsZero() && time.Since(s.busySince) > slowSave {
-		stats.Problem = fmt.Errorf("a save has not ended after %v", time.Since(s.busySince).Round(time.Second))
+		stats.Problem = fmt.Errorf("a backup has not finished after %v", time.Since(s.busySince).Round(time.Second))
 	}
 	return stats
 }

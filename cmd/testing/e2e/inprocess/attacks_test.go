@@ -396,7 +396,7 @@ var attacks = map[string]attack{
 		}
 	},
 	"31 bring back plain connections": func(s *scene) func() {
-		s.replaceThird(nil, "it speaks no TLS")
+		s.replaceThird(nil, "it does not use TLS")
 		return func() { s.refuses(client.Config{Insecure: true}, unknown, &musterv1.SecureRequest{Off: true}) }
 	},
 	"36 reach another's upload": reachUpload,

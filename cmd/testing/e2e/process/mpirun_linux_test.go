@@ -38,7 +38,7 @@ func TestMpirun(t *testing.T) {
 		out, _ := os.ReadFile(filepath.Join(dir, "out"))
 		require.Equal(t, fmt.Sprintf("localhost slots=2\nrank-2 slots=2\nrank-4 slots=1\n1 no no b %s\n2 no no b %[1]s\n", cwd), string(out))
 		errs, _ := os.ReadFile(filepath.Join(dir, "errs"))
-		require.Regexp(t, `(?s)rank 3 of world once holds no place.*"node7" is no place`, string(errs))
+		require.Regexp(t, `(?s)rank 3 of world once holds no place.*"node7" does not run a rank`, string(errs))
 		require.NotContains(t, c.history("once"), "exec:")
 	})
 	t.Run("starts a daemon once, which outlives the leader and the agents, and not the program", func(t *testing.T) {

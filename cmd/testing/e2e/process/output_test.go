@@ -60,7 +60,7 @@ esac`, "--restart", "all", "--secret-env", "PATH")
 	whole := c.must("logs", "w/0")
 	require.Equal(t, 100000, strings.Count(whole, "\n"), "across a rotation")
 	require.True(t, whole == c.must("logs", "w/0", "--state-dir", string(dirA)))
-	shows(`^Rank 1 on a, last output at .*\n  process \d+ \(sleep\): sleeping, processor time .*\n    files: .*/fail\n`, "world", "dump", "w/1")
+	shows(`^Rank 1 on a, last output at .*\n  process \d+ \(sleep\): sleeping, CPU time .*\n    files: .*/fail\n`, "world", "dump", "w/1")
 
 	for _, s := range c.Servers {
 		c.Eventually("the last output on the disk of "+s.Name, func() bool {

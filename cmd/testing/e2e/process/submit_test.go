@@ -126,7 +126,7 @@ func TestSubmit(t *testing.T) {
 			s.env = append(s.env, "HUGE_"+name+"="+strings.Repeat("x", 120_000))
 		}
 		_, errs = s.exits(2, "submit", "--", "true")
-		require.Regexp(t, `the environment has 1\d\d\d KiB, and at most 100 can travel: the largest variables are "HUGE_A".*--export`, errs)
+		require.Regexp(t, `the environment has 1\d\d\d KiB, and at most 100 KiB are allowed: the largest variables are "HUGE_A".*--export`, errs)
 		require.Less(t, len(errs), 500)
 	})
 }

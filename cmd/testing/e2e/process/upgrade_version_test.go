@@ -52,7 +52,7 @@ func TestUpgrade_NewRequests(t *testing.T) {
 		require.Equal(t, 1, code)
 		require.Contains(t, errs, "the field spec.needs requires rules of version 2, and the cluster follows version 1; "+remedy)
 	}
-	refused("upgrade or start n1, n2, n3, then begin them")
+	refused("upgrade or start n1, n2, n3, then activate them")
 	_, _, errs := c.Muster("access", "add", "guest", "--role", "reader", "--lasting", "--ttl", "1h")
 	require.Contains(t, errs, "--ttl stands still while the servers are down")
 
