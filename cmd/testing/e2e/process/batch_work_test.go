@@ -35,6 +35,7 @@ import (
 //
 // Archives from v1.5.0 on also have these, and a drain of TEAM-closed that allows backfill:
 //
+//	TEAM-past     a job of sbatch that is only in the history, with its comment
 //	TEAM-leased   a job of srun that has completed, with the lease of its caller
 //	TEAM-mailed   a canceled job with the default resources of its team, whose mail is still unsent
 //
@@ -64,7 +65,7 @@ var batchKeys = []string{
 	"steps", "script", "noTorchrun", "errorFile", "requeue", "askedRequeues", "wholeHosts", "avoidHosts", "onlyFailure",
 	"awaitsNamesakes", "terms", "submitted", "submittedPriorities", "taskStartedNs", "account", "ledger", "reporter",
 	"gpuAccount", "image", "mounts", "watchCollectives", "slow", "slowJobs", "verdict", "closesHost", "submitter",
-	"lease", "batch", "latestRun", "mail", "outbox", "backfill", "defaultMilliCpusPerGpu", "hasDefaultMemory",
+	"lease", "latestRun", "mail", "outbox", "backfill", "defaultMilliCpusPerGpu", "hasDefaultMemory",
 }
 
 func newBatchWork(t *testing.T, c *Cluster, team, dir string) batchWork {
@@ -87,9 +88,9 @@ func archivedBatchWork(t *testing.T, c *Cluster, dir string) (all []batchWork) {
 			w.requireAllocation()
 			w.slurm(Binary(t), "scancel --name TEAM-held")
 		}
-		hasDefaults := hasAllocation && !strings.Contains(t.Name(), "e02c20e5")
-		if hasDefaults {
-			w.requireDefaults()
+		hasVersion6 := hasAllocation && !strings.Contains(t.Name(), "e02c20e5")
+		if hasVersion6 {
+			w.requireDataOfVersion6()
 		}
 		all = append(all, w)
 	}
@@ -150,6 +151,9 @@ func (w batchWork) beginForArchive() {
 	binary, hook := Binary(w.t), filepath.Join(w.t.TempDir(), "hook")
 	require.NoError(w.t, build(hook, "muster/cmd/testing/compat/testdata/hook"))
 	w.addMember()
+	w.slurm(binary, "srun --job-name TEAM-leased --nodelist TEAM --overcommit --export NONE /bin/true")
+	past := w.slurm(binary, "sbatch --parsable --wait --job-name TEAM-past --nodelist TEAM --comment kept --export NONE -o /dev/null --wrap true")
+	w.run("world delete TEAM-past-" + past)
 	w.submit(binary, "--name TEAM-slow --procs 2 --watch-collectives", hook)
 	// The hook ends with its agent, and the rank must not.
 	w.submit(binary, "--name TEAM-stuck --procs 2 --watch-collectives --hang-after 5s", "sh", "-c", `"$0" stuck; sleep 600`, hook)
@@ -166,16 +170,16 @@ func (w batchWork) beginForArchive() {
 	agent.Kill()
 	w.run("cancel TEAM-slow --wait") // else a later leader withdraws the finding, and the state differs
 	w.allocate(binary)
-	w.slurm(binary, "srun --job-name TEAM-leased --nodelist TEAM --overcommit --export NONE /bin/true")
 	w.administer("team set TEAM --default-cpus-per-gpu 2 --default-memory-per-gpu 3G --default-memory-per-cpu 1G")
 	w.submit(binary, "--name TEAM-mailed --gpus 1 --mail-type END --mail-user ann@example.org", "true")
 	w.run("cancel TEAM-mailed --wait")
-	w.requireDefaults()
+	w.requireDataOfVersion6()
 }
 
-// requireDefaults checks that the team still has its default resources, and its job what it got.
-func (w batchWork) requireDefaults() {
+// requireDataOfVersion6 checks the work that archives have from v1.5.0 on.
+func (w batchWork) requireDataOfVersion6() {
 	w.t.Helper()
+	require.Equal(w.t, "kept", w.slurm(Binary(w.t), "sacct -nPX --starttime 2020-01-01 --name TEAM-past -o Comment"))
 	w.shows(`"defaultMilliCpusPerGpu": 2000`, "team list -o json")
 	w.shows(`"milliCpus": 2000`, "world get TEAM-mailed -o json")
 }

@@ -124,6 +124,18 @@ func (a agentArchive) processes(host, world string) (keeper, program int) {
 	return keeper, program
 }
 
+// awaitCopyOfOutput waits until the server n2 has stored a line that a world has
+// printed. An agent sends the last output of its ranks with a delay.
+func (a agentArchive) awaitCopyOfOutput(world, line string) {
+	a.Eventually("a copy of the output of "+world, func() bool {
+		files, _ := filepath.Glob(a.path("n2/output/*"))
+		return slices.ContainsFunc(files, func(file string) bool {
+			content, _ := os.ReadFile(file)
+			return strings.Contains(string(content), world) && strings.Contains(string(content), line)
+		})
+	})
+}
+
 // rotatedLines are written in two parts, which exceed --log-bytes together.
 var rotatedLines = []string{strings.Repeat("a", 60), strings.Repeat("b", 60)}
 
@@ -170,6 +182,7 @@ func TestFormats_WriteAgents(t *testing.T) {
 		a.launch(host, "retried", "ended", `echo attempt $MUSTER_ATTEMPT; exit 3`, "--restart", "all", "--max-restarts", "1")
 		a.launch(host, "running", "live", `echo started $PPID $$; exec sleep 600`)
 		a.launch(host, "unreported", "live", `trap 'echo bad data; exit 17' USR1; echo started $PPID $$; for i in $(seq 100); do sleep 1; done`)
+		a.awaitCopyOfOutput(host+"-retried", "attempt 2")
 		a.processes(host, "running")
 		keeper, program := a.processes(host, "unreported")
 		ending = append(ending, keeper, program)
