@@ -23,6 +23,10 @@ import (
 	"muster/transport/tlsconf"
 )
 
+// electionTimeout is shorter than the default, because Start waits for the first election. On a busy
+// machine it may cause further elections, which clients and members survive.
+const electionTimeout = 125 * time.Millisecond
+
 // server holds what survives a kill: the name, the port and the data.
 type server struct {
 	peers.Peer
@@ -44,7 +48,7 @@ func newServer(name string, settings *musterv1.Settings, secret *tlsconf.Secret,
 		return nil, err
 	}
 	s.cfg = node.Config{
-		Name: name, Advertise: s.Address, Dial: node.DialTCP, Keys: tlsconf.NewKeyring(secret),
+		Name: name, Advertise: s.Address, Dial: node.DialTCP, Keys: tlsconf.NewKeyring(secret), Timeout: electionTimeout,
 		Storage: store, Archives: archives.NewMemory(), Settings: proto.CloneOf(settings), Version: "mustertest",
 		Logger: hclog.New(&hclog.LoggerOptions{Name: name, Output: log, TimeFormat: "15:04:05.000"}),
 	}
