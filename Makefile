@@ -208,7 +208,7 @@ test-long: build cdi-hook $(TESTRUN) ## run all tests, also those that take minu
 test-long-only: build cdi-hook $(TESTRUN) ## run only the tests that take minutes or have a long form, without the race detector
 	@selection=$$($(TESTRUN) long $$($(PACKAGES))); \
 	MUSTER_LONG=1 $(TEST_ENV) $(GO_TEST) -count=1 -p 1 -timeout 3h \
-		-skip '^Test(Mutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
+		-skip '^Test(Mutants_|DiskMutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
 
 # The last step bypasses the test cache, because these tests read every file of the tree.
 lint: $(STATICCHECK) $(ACTIONLINT) ## check formatting, vet, staticcheck, the workflow, imports, purity and English
