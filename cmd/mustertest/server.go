@@ -23,8 +23,8 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// electionTimeout is shorter than the default, because Start waits for the first election. On a busy
-// machine it may cause further elections, which clients and members survive.
+// electionTimeout is shorter than the default, because Start waits for the first election. On a
+// busy machine it may cause further elections, which clients and members survive.
 const electionTimeout = 125 * time.Millisecond
 
 // server holds what survives a kill: the name, the port and the data.
