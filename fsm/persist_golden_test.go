@@ -33,7 +33,22 @@ func TestGolden(t *testing.T) {
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
 		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))
 	}
-	checkGoldens(t, goldenDir)
+	forEachGolden(t, checkGolden)
+}
+
+// A golden names the files of one golden log. They are read from their archive, since unpacking it
+// would take most of the time of a run that selects a few logs.
+type golden struct {
+	files    fs.FS
+	name     string
+	hasTrace bool
+}
+
+type goldenCheck func(*testing.T, golden)
+
+// forEachGolden runs a subtest for each golden log of each version.
+func forEachGolden(t *testing.T, check goldenCheck) {
+	checkGoldens(t, golden{files: os.DirFS(goldenDir)}, check)
 	archives, err := filepath.Glob(goldenDir + "/*.zip")
 	require.NoError(t, err)
 	require.NotEmpty(t, archives)
@@ -42,33 +57,34 @@ func TestGolden(t *testing.T) {
 			archive, err := zip.OpenReader(path)
 			require.NoError(t, err)
 			defer archive.Close()
-			dir := t.TempDir()
-			require.NoError(t, os.CopyFS(dir, archive))
-			checkGoldens(t, dir)
+			checkGoldens(t, golden{files: archive, hasTrace: true}, check)
 		})
 	}
 }
 
-func checkGoldens(t *testing.T, dir string) {
-	logs, err := fs.Glob(os.DirFS(dir), "*.log")
+// checkGoldens checks g under each name that its files have.
+func checkGoldens(t *testing.T, g golden, check goldenCheck) {
+	logs, err := fs.Glob(g.files, "*.log")
 	require.NoError(t, err)
 	require.NotEmpty(t, logs)
 	for _, log := range logs {
-		name := strings.TrimSuffix(log, ".log")
-		t.Run(name, func(t *testing.T) { checkGolden(t, filepath.Join(dir, name)) })
+		g.name = strings.TrimSuffix(log, ".log")
+		t.Run(g.name, func(t *testing.T) { check(t, g) })
 	}
 }
 
-func checkGolden(t *testing.T, base string) {
+func checkGolden(t *testing.T, g golden) {
 	read := func(suffix string) string {
-		content, err := os.ReadFile(base + suffix)
+		content, err := fs.ReadFile(g.files, g.name+suffix)
 		require.NoError(t, err)
 		return string(content)
 	}
-	log, err := fsmtest.ReadLog(base + ".log")
+	logFile := filepath.Join(t.TempDir(), "log")
+	require.NoError(t, os.WriteFile(logFile, []byte(read(".log")), 0o600))
+	log, err := fsmtest.ReadLog(logFile)
 	require.NoError(t, err)
 	replayed, trace := replay(t, log)
-	if filepath.Dir(base) != goldenDir && trace != read(".trace") {
+	if g.hasTrace && trace != read(".trace") {
 		t.Fatalf("a released rule has changed, so give the change a gate: %s", firstDifference(read(".trace"), trace))
 	}
 	file := read(".state")

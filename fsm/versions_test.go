@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -25,7 +26,10 @@ import "os"
 
 var closedGate = os.Getenv("CLOSED_GATE")
 
+var ReachedGates = map[string]bool{}
+
 func gateAt(use string, version uint32) uint32 {
+	ReachedGates[use] = true
 	if use == closedGate {
 		return MachineVersion + 1
 	}
@@ -33,41 +37,93 @@ func gateAt(use string, version uint32) uint32 {
 }
 `
 
+// reachedGatesTest checks each golden log, and prints the uses of gates that the log reaches.
+const reachedGatesTest = `package fsm_test
+
+import (
+	"fmt"
+	"testing"
+
+	"muster/fsm"
+)
+
+func TestReachedGates(t *testing.T) {
+	forEachGolden(t, func(t *testing.T, g golden) {
+		clear(fsm.ReachedGates)
+		checkGolden(t, g)
+		for use := range fsm.ReachedGates {
+			fmt.Println("reached", use, t.Name())
+		}
+	})
+}
+`
+
+// reachedLine matches a line of reachedGatesTest: the use, the version of the archive, and the log.
+var reachedLine = regexp.MustCompile(`(?m)^reached (\S+) TestReachedGates/v(\d+)\.zip/(\S+)$`)
+
 // A gateUse is one place in the rules that names a released gate.
 type gateUse struct {
 	place   string // FILE:LINE.N
-	version string
+	version int
 }
 
 // TestGates_AreHeldByGoldens closes each use of a released gate in turn, and TestGolden must fail.
+// To save time, it replays only the logs that can depend on the use: those that reach it, under the
+// gate's version or a later one.
 func TestGates_AreHeldByGoldens(t *testing.T) {
 	need.Long(t, "check-gates")
 	binary, uses := buildWithClosableGates(t)
-	replay := func(closed gateUse) (string, error) {
-		// The logs of earlier versions cannot depend on the gate.
-		logs := fmt.Sprintf("-test.run=^TestGolden$/^v[%s-9]", closed.version)
-		cmd := exec.CommandContext(t.Context(), binary, logs, "-test.failfast")
-		cmd.Env = append(os.Environ(), "CLOSED_GATE="+closed.place)
-		out, err := cmd.CombinedOutput()
-		return string(out), err
-	}
-	out, err := replay(gateUse{version: "1"})
-	require.NoError(t, err, out)
 	require.NotEmpty(t, uses)
+	reaching := logsThatReach(t, binary)
 	for _, use := range uses {
 		t.Run(use.place, func(t *testing.T) {
 			t.Parallel()
-			if out, _ := replay(use); !strings.Contains(out, "--- FAIL: TestGolden") {
-				t.Error("no golden log depends on this gate; before a release, add a script that does")
+			for version := use.version; version <= fsm.MachineVersion; version++ {
+				// A use in the value of a package variable is evaluated before the first log.
+				logs := ".*"
+				if byVersion, isReached := reaching[use.place]; isReached {
+					logs = strings.Join(byVersion[version], "|")
+				}
+				if logs != "" && failsWithout(t, binary, use, fmt.Sprintf("^v%d.zip$/^(%s)$", version, logs)) {
+					return
+				}
 			}
+			t.Error("no golden log depends on this gate; before a release, add a script that does")
 		})
 	}
 }
 
+// logsThatReach returns a pattern for each log that reaches a use, by the use's place and the log's
+// version. All logs must pass while no use is closed.
+func logsThatReach(t *testing.T, binary string) map[string]map[int][]string {
+	out, err := exec.CommandContext(t.Context(), binary, "-test.run=^TestReachedGates$").CombinedOutput()
+	require.NoError(t, err, "%s", reachedLine.ReplaceAll(out, nil))
+	logs := map[string]map[int][]string{}
+	for _, line := range reachedLine.FindAllStringSubmatch(string(out), -1) {
+		place, log := line[1], line[3]
+		version, err := strconv.Atoi(line[2])
+		require.NoError(t, err)
+		if logs[place] == nil {
+			logs[place] = map[int][]string{}
+		}
+		logs[place][version] = append(logs[place][version], regexp.QuoteMeta(log))
+	}
+	require.NotEmpty(t, logs)
+	return logs
+}
+
+// failsWithout reports whether one of the matching subtests of TestGolden fails if a use is closed.
+func failsWithout(t *testing.T, binary string, use gateUse, subtests string) bool {
+	cmd := exec.CommandContext(t.Context(), binary, "-test.run=^TestGolden$/"+subtests, "-test.failfast")
+	cmd.Env = append(os.Environ(), "CLOSED_GATE="+use.place)
+	out, _ := cmd.CombinedOutput()
+	return strings.Contains(string(out), "--- FAIL: TestGolden")
+}
+
 // releasedGates returns the version of each gate, except those of the open version, which has no
 // goldens yet.
-func releasedGates(t *testing.T) map[string]string {
-	gates := map[string]string{}
+func releasedGates(t *testing.T) map[string]int {
+	gates := map[string]int{}
 	source, err := os.ReadFile("rules_versions.go")
 	require.NoError(t, err)
 	open := fmt.Sprint(fsm.MachineVersion)
@@ -76,7 +132,8 @@ func releasedGates(t *testing.T) map[string]string {
 	}
 	for _, gate := range regexp.MustCompile(`(?m)^\t(\w+) += version(\d+)`).FindAllStringSubmatch(string(source), -1) {
 		if gate[2] != open {
-			gates[gate[1]] = gate[2]
+			gates[gate[1]], err = strconv.Atoi(gate[2])
+			require.NoError(t, err)
 		}
 	}
 	return gates
@@ -90,6 +147,7 @@ func buildWithClosableGates(t *testing.T) (binary string, uses []gateUse) {
 		require.NoError(t, os.WriteFile(replace[name], []byte(text), 0o600))
 	}
 	overlay("closable_gates.go", closableGates)
+	overlay("reached_gates_test.go", reachedGatesTest)
 	gates := releasedGates(t)
 	released := regexp.MustCompile(`(\.follows\(|since: )(` + strings.Join(slices.Collect(maps.Keys(gates)), "|") + `)\b`)
 	names, err := filepath.Glob("*.go")
