@@ -49,16 +49,15 @@ func isBreak(change string) bool {
 	return !raisedVersion.MatchString(change) && !newCall.MatchString(change) && !slices.Contains(conflicts, change)
 }
 
-// goChanges compares all importable packages of two trees. It reads the output of apidiff, which
-// exits with 0 whatever it finds.
-func goChanges(t *testing.T, released, source string) (changes []string) {
+// exportGo writes the API of all promised packages of a tree to a file.
+func exportGo(t *testing.T, tree, file string) {
+	tool(t, promisedPart(t, tree), filepath.Join(toolsDir(t), "apidiff"), "-m", "-w", file, "muster")
+}
+
+// goChanges reads the output of apidiff, which exits with 0 whatever it finds.
+func goChanges(t *testing.T, oldFile, newFile string) (changes []string) {
 	apidiff := filepath.Join(toolsDir(t), "apidiff")
-	export := func(tree string) string {
-		file := filepath.Join(t.TempDir(), "api")
-		tool(t, promisedPart(t, tree), apidiff, "-m", "-w", file, "muster")
-		return file
-	}
-	for _, line := range lines(tool(t, source, apidiff, "-m", "-incompatible", export(released), export(source))) {
+	for _, line := range lines(tool(t, ".", apidiff, "-m", "-incompatible", oldFile, newFile)) {
 		if change := strings.TrimPrefix(line, "- "); isBreak(change) {
 			changes = append(changes, change)
 		}
