@@ -396,7 +396,7 @@ disk-mutants: ## check that the disk search catches each missing check of the fi
 	cd raftnode && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestDiskMutants_AreCaught' $(SEARCH)
 
 .PHONY: check-gates
-check-gates: ## check that a golden log depends on each use of a released gate: three minutes
+check-gates: ## check that a golden log depends on each use of a released gate: two minutes
 	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestGates_' ./fsm
 
 histories: ## test HISTORIES (10,000) random histories of 200 log entries
