@@ -41,8 +41,8 @@ func TestPinning(t *testing.T) {
 	}
 	a := host("a")
 	host("b")
-	host("off", "--pin-cpus=false")
-	host("more", "--cpus", fmt.Sprint(cpus+1))
+	off := host("off", "--pin-cpus=false")
+	more := host("more", "--cpus", fmt.Sprint(cpus+1))
 	run := func(flags string) string {
 		return u.sh("muster submit --wait " + flags + " -- sh -c '" + allowedCPUs + " >seen' >/dev/null 2>&1; cat seen")
 	}
@@ -50,6 +50,9 @@ func TestPinning(t *testing.T) {
 	for _, flags := range []string{"--hosts a", "--hosts a --cpus 1.5", "--hosts off --cpus 1", "--hosts more --cpus 1"} {
 		require.Equal(t, all, run(flags), flags)
 	}
+	// With the race detector, four agents would leave too little of the cage's memory for the ranks.
+	off.Stop()
+	more.Stop()
 
 	u.sbatch("--wait -w a -c 1 -o out", "#!/bin/sh\nnproc; srun nproc")
 	require.Equal(t, "1\n1\n", u.read("out"))
