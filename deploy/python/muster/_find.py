@@ -53,7 +53,7 @@ class FoundJob(JobHandle):
         for pause in pauses(0.02, 0.5):
             yield read_patiently(transport, request, self._client.timeout, deadline)
             if time.monotonic() >= deadline:
-                raise Timeout(f"{self.name} did not finish before the timeout, and is still active; see 'muster explain {self.name}'")
+                raise Timeout(f"{self.name} did not finish before the timeout, and goes on; see 'muster explain {self.name}'")
             transport.closed.wait(pause)
 
     def _source(self, found: api.FindJobResponse) -> JobHandle | None:

@@ -60,7 +60,7 @@ class JobSet(JobHandle):
                     raise Timeout(f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()}")
                 transport.closed.wait(next(pause))
         except Timeout as error:
-            raise Timeout(f"job {self.name} did not finish before the timeout, and is still active: {error}") from None
+            raise Timeout(f"job {self.name} did not finish before the timeout, and goes on: {error}") from None
         return code
 
     def logs(self, *, follow: bool = False, lines: int | None = None, on_note: Callable[[str], object] | None = None) -> Iterator[LogLine]:

@@ -208,7 +208,7 @@ class Jobs(unittest.TestCase):
         self.assertEqual(2, job.view().roles[0].replicas)
         with self.assertRaises(muster.Timeout):
             job.address("main", timeout=0.01)
-        with self.assertRaisesRegex(muster.Timeout, "still active: it is pending"):
+        with self.assertRaisesRegex(muster.Timeout, "goes on: it is pending"):
             later.wait(0.01)
         job.stop(reason="enough")
         self.assertEqual((1, 1), (job.wait(PATIENCE), later.wait(PATIENCE)))

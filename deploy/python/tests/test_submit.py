@@ -101,8 +101,8 @@ class Submit(unittest.TestCase):
         jobs = {17: shell("exit 17"), 128 + signal.SIGKILL: shell("kill -9 $$"), 124: shell("exec sleep 100", time=1)}
         stopped = shell("exec sleep 100", on={"no": "host"})
         self.assertIsNone(stopped.exit_code())
-        self.assertRaisesRegex(muster.Timeout, "still active: it is pending", stopped.wait, 0.05)
-        self.assertRaisesRegex(muster.Timeout, "still active", stopped.wait, "50ms", output=io.StringIO())
+        self.assertRaisesRegex(muster.Timeout, "goes on: it is pending", stopped.wait, 0.05)
+        self.assertRaisesRegex(muster.Timeout, "goes on", stopped.wait, "50ms", output=io.StringIO())
         stopped.stop()
         for code, job in {**jobs, 1: stopped}.items():
             self.assertEqual((code, code), (job.wait(PATIENCE), job.exit_code()))
