@@ -32,7 +32,7 @@ func TestCommit_CoversOnlyComparedEntries(t *testing.T) {
 // A leader waits to call a follower again. Meanwhile it is deposed, and takes the log and the
 // commit index of its successor. The follower is still in the old term, and would accept both.
 func TestCommit_DeposedLeaderSendsNothing(t *testing.T) {
-	for range 5 { // The leader must be waiting when it is deposed, which it mostly is.
+	for range 25 { // The leader must be waiting when it is deposed, which it is in a third of the runs.
 		withLateMessages(t, func(t *testing.T, c *lateCluster, old, next, third *member) {
 			before := third.Node.Status()
 			c.hold(next, third, voteRequests|appends|heartbeats)
