@@ -77,6 +77,7 @@ type Agent struct {
 	logError    error                           // why the log of some rank is incomplete
 	owesExits   bool                            // the next agent must report how programs ended
 	running     sync.WaitGroup
+	starting    sync.WaitGroup // starts that may have a keeper, but are not in runs yet
 }
 
 // New returns an agent that has taken over the programs of the agent before it. Run runs it.

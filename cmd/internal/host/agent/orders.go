@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"syscall"
 	"time"
 
@@ -65,13 +66,14 @@ func (a *Agent) Spawn(rank *client.Rank) {
 		return
 	}
 	a.warnOfTooFewProcessors(rank)
-	program, err := a.start(rank)
-	if err != nil {
-		a.releaseCPUs(rank.Number)
-		a.cannotStart(rank, err)
+	err := a.start(rank)
+	if err == nil {
 		return
 	}
-	a.watch(rank, program)
+	a.releaseCPUs(rank.Number)
+	if !errors.Is(err, errShuttingDown) {
+		a.cannotStart(rank, err)
+	}
 }
 
 // Resume takes over a program from an earlier agent.

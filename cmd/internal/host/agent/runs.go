@@ -65,7 +65,11 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 	one.watchCollectives(isAdopted)
 	a.mu.Lock()
 	a.runs[rank.Number] = one
+	missedStop := a.closed
 	a.mu.Unlock()
+	if missedStop {
+		a.stop(one)
+	}
 	a.output.Track(rank, a.laterRuns(rank)) // later runs matter for finding this run's log
 	program.OnLogFileError(rank.LogFileFailed)
 	endPMI := a.pmi.Relay(rank, program) // exchanges the keys with which MPI programs start

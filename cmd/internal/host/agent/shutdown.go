@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"muster/transport/client"
@@ -10,6 +11,12 @@ import (
 
 // An agent that ends refuses new ranks, and stops its programs. While it is still a member, it then
 // reports their exits and leaves. Last it deletes their orders, unless the next agent needs them.
+//
+// The cluster gives the ranks and GPUs of a host away as soon as it has left. So a start that is in
+// progress, for example on a slow disk, is either abandoned or awaited: see delayShutdown.
+
+// errShuttingDown ends a start. The agent reports no exit, since its leave ends the run.
+var errShuttingDown = errors.New("the agent is shutting down")
 
 // stoppedByAgent is the failure of a program that the agent has stopped without an order.
 const stoppedByAgent = "the agent of its host was stopped"
@@ -43,14 +50,24 @@ func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 // Stop asks all programs to end, without an order of the cluster.
 func (a *Agent) Stop() {
 	for _, one := range a.all() {
-		one.program.Stop(cmp.Or(a.cfg.Grace, one.grace), stoppedByAgent)
+		a.stop(one)
 	}
 }
 
-// stopAll calls Stop and waits until the programs have ended. It kills those that still run when
-// hurry is closed.
+func (a *Agent) stop(one *run) {
+	one.program.Stop(cmp.Or(a.cfg.Grace, one.grace), stoppedByAgent)
+}
+
+// stopAll calls Stop and waits until the programs have ended. The caller has called refuse.
 func (a *Agent) stopAll(hurry <-chan struct{}) {
 	a.Stop()
+	a.awaitPrograms(hurry)
+	a.starting.Wait()
+	a.awaitPrograms(hurry) // watch has stopped the runs that these starts have added
+}
+
+// awaitPrograms waits for the current runs. It kills their programs when hurry is closed.
+func (a *Agent) awaitPrograms(hurry <-chan struct{}) {
 	for _, one := range a.all() {
 		select {
 		case <-one.done:
@@ -66,6 +83,25 @@ func (a *Agent) refuse() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.closed = true
+}
+
+// delayShutdown abandons the start if the agent is ending. Otherwise stopAll waits for the start.
+func (s *rankStart) delayShutdown() error {
+	a := s.agent
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.closed {
+		return errShuttingDown
+	}
+	a.starting.Add(1)
+	s.delaysShutdown = true
+	return nil
+}
+
+func (s *rankStart) allowShutdown() {
+	if s.delaysShutdown {
+		s.agent.starting.Done()
+	}
 }
 
 func (a *Agent) isClosed() bool {

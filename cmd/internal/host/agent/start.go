@@ -61,6 +61,9 @@ var startStages = []func(*rankStart) error{
 	(*rankStart).setDeadlines,
 	(*rankStart).setUlimits,
 
+	// From here on, a shutdown waits for this start. Earlier stages may hang on a dead mount.
+	(*rankStart).delayShutdown,
+
 	// Either a parked process becomes the rank and brings its control group, or the rank gets a new
 	// group. These stay last, since the choice needs the complete Spec.
 	(*rankStart).takeStandby,
@@ -82,29 +85,33 @@ type rankStart struct {
 	progress  string          // the path of the progress file; empty if the rank has no directory
 	parked    machine.Parked  // nil for a cold start
 	cpus      proc.CPUs       // nil if the rank is not pinned
+
+	delaysShutdown bool // it counts in Agent.starting
 }
 
-// start starts the keeper of a rank.
-func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
+// start starts the keeper of a rank, and watches its program.
+func (a *Agent) start(rank *client.Rank) error {
 	s := &rankStart{
 		agent: a,
 		rank:  rank,
 		order: a.cfg.withOwnExec(rank.Order),
 		mark:  rankenv.Mark(rank.Number, a.cfg.State.Key()),
 	}
+	defer s.allowShutdown()
 	for _, stage := range startStages {
 		if err := stage(s); err != nil {
 			s.spec.Group.Remove()
 			s.files.Close()
-			return nil, err
+			return err
 		}
 	}
 	program, err := s.handToKeeper()
 	if err != nil {
 		s.spec.Group.Remove()
-		return nil, unwellError{err}
+		return unwellError{err}
 	}
-	return program, nil
+	a.watch(rank, program)
+	return nil
 }
 
 // handToKeeper wakes the parked process, or starts a new program. It always closes s.files.
