@@ -115,10 +115,11 @@ func (w *world) mayOrderSpawns() bool {
 }
 
 // refreshMasterAddress stores where the processes of w meet, which is at the machine of rank 0. An
-// earlier address stays as long as any rank runs. A new address gets the given port, which may be
-// 0. The result is false if there is no address, and rank 0 has no machine yet.
+// earlier address stays as long as any rank runs, or if no other master will come. A new address
+// gets the given port, which may be 0. The result is false if there is no address, and rank 0 has
+// no machine yet.
 func (s *State) refreshMasterAddress(w *world, port uint32) bool {
-	if s.masterMoved(w) && !s.isAnyRunning(w, nil) {
+	if s.masterMoved(w) && !s.isAnyRunning(w, nil) && !s.masterIsGoneForGood(w) {
 		s.setMaster(w, nil, 0)
 	}
 	if w.rec.MasterAddress != "" {

@@ -101,6 +101,8 @@ const (
 	jobsSendMail = version6
 	// Before, recovered_actors was ignored, so a failed actor counted until the next incarnation.
 	actorsMayRecover = version6
+	// Before, a rank never started if rank 0 had ended and lost its host while that rank waited.
+	goneMastersKeepAddress = version6
 )
 
 // The gates of version 5, which is released and closed.

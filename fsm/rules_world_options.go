@@ -101,6 +101,12 @@ func (s *State) masterMoved(w *world) bool {
 	return w.rec.MasterHost != 0 && !isStoredMaster && !s.outlivesMaster(w)
 }
 
+// masterIsGoneForGood reports whether w has no master and will get none, because the ranks of place
+// 0 have ended. hosts_master_gone.txt shows that.
+func (s *State) masterIsGoneForGood(w *world) bool {
+	return s.follows(goneMastersKeepAddress) && s.masterOf(w) == nil && !s.wantsHost(w, 0)
+}
+
 // outlivesMaster reports whether the independent ranks of w go on without the host of rank 0. They
 // do if that host has gone after all its ranks had completed. Those ranks need not run again when
 // another rank fails.
