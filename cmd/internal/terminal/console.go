@@ -48,6 +48,8 @@ type Console struct {
 
 	mu      sync.Mutex  // guards the screens and their streams
 	writing atomic.Bool // a write is in progress, and may wait for a reader that has paused
+	// lastBlocked is when the last write ended that took at least blockedWrite.
+	lastBlocked atomic.Pointer[time.Time]
 
 	errMu    sync.Mutex    // guards err, which must be readable while a write blocks under mu
 	err      error         // the first error that has lost output
@@ -288,12 +290,29 @@ func (s *screen) endOpen() {
 	}
 }
 
+// blockedWrite is the duration from which a write has probably waited for its reader.
+const blockedWrite = 10 * time.Millisecond
+
+// hasSlowReader reports whether a write is in progress, or has waited within the last Patience. The
+// latter covers the gap between two writes, in which more output may be on its way.
+func (c *Console) hasSlowReader() bool {
+	if c.writing.Load() {
+		return true
+	}
+	last := c.lastBlocked.Load()
+	return last != nil && time.Since(*last) < Patience
+}
+
 func (s *screen) write(text []byte) {
 	if len(text) == 0 || s.gone {
 		return
 	}
 	s.console.writing.Store(true)
+	began := time.Now()
 	_, err := s.file.Write(text)
+	if time.Since(began) >= blockedWrite {
+		s.console.lastBlocked.Store(new(time.Now()))
+	}
 	s.console.writing.Store(false)
 	hungUp := errors.Is(err, unix.EIO) // the terminal was closed
 	s.gone = hungUp || errors.Is(err, unix.EPIPE)

@@ -278,7 +278,7 @@ func (o *Output) Flush(ctx context.Context) {
 			case <-r.read:
 				waiting = false
 			case <-time.After(Patience):
-				waiting = ctx.Err() == nil && o.console.writing.Load() // A write in progress means a slow reader, so wait on.
+				waiting = ctx.Err() == nil && o.console.hasSlowReader()
 			}
 		}
 	}
