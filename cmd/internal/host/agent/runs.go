@@ -65,7 +65,7 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 	one.watchCollectives(isAdopted)
 	a.mu.Lock()
 	a.runs[rank.Number] = one
-	missedStop := a.closed
+	missedStop := a.closed // stopAll may have listed the runs before this one was added
 	a.mu.Unlock()
 	if missedStop {
 		a.stop(one)
