@@ -23,6 +23,12 @@ const (
 	// guardDelay keeps the setup of the watch away from ranks that start at the same time. The kernel
 	// enforces and counts from the beginning.
 	guardDelay = 100 * time.Millisecond
+	// recheckAfterMs is the longest time between two checks, since some changes wake no poll. Many
+	// kernels since 6.11 do not announce a refused fork in cgroup 1, or with pids_localevents. No
+	// kernel announces that it has removed the files of a controller.
+	recheckAfterMs = 5000
+	// reopenAfterMs takes its place while a file is missing.
+	reopenAfterMs = 1000
 )
 
 // guard watches the group of one program. Its methods do nothing if it is nil. Safe for concurrent
@@ -221,7 +227,8 @@ func (k *process) killEverything() string {
 	return proc.KillDescendants()
 }
 
-// watch calls enforce after each event of the group, until the first breach or close.
+// watch calls enforce after each event of the group and at intervals, until the first breach or
+// close.
 func (g *guard) watch() {
 	if g == nil {
 		return
@@ -253,8 +260,7 @@ func (g *guard) awaitEvent(wake int) bool {
 		parent := filepath.Dir(g.group.Pids)
 		files = append(files, filepath.Join(g.group.Memory, "memory.events"), filepath.Join(parent, "pids.events"))
 	}
-	const noTimeout, reopenAfterMs = -1, 1000
-	timeoutMs := noTimeout
+	timeoutMs := recheckAfterMs
 	sources := []unix.PollFd{{Fd: int32(wake), Events: unix.POLLIN}}
 	for _, file := range files {
 		fd, err := unix.Open(file, unix.O_RDONLY|unix.O_CLOEXEC, 0)
@@ -273,23 +279,10 @@ func (g *guard) awaitEvent(wake int) bool {
 		sources = append(sources, unix.PollFd{Fd: int32(g.ownOOMs.fd), Events: unix.POLLIN})
 	}
 	g.mu.Unlock()
-	switch {
-	case settled:
-	case g.group.Unified && timeoutMs == noTimeout:
-		awaitChangeOrRemoval(sources)
-	default:
+	if !settled {
 		_, _ = unix.Poll(sources, timeoutMs)
 	}
 	return !settled
-}
-
-// awaitChangeOrRemoval polls files of cgroup 2. It repeats the poll at intervals, since the kernel
-// does not wake a waiting poll when it removes the files of a controller.
-func awaitChangeOrRemoval(sources []unix.PollFd) {
-	const intervalMs = 5000
-	for ready := 0; ready == 0; {
-		ready, _ = unix.Poll(sources, intervalMs)
-	}
 }
 
 // close kills what is left in the group, and removes it. The last keeper of an agent that has gone

@@ -58,6 +58,36 @@ func TestGuard_BlamesOnlyTheOwnLimits(t *testing.T) {
 	}
 }
 
+// Ordinary files wake no poll, like pids.events on some kernels.
+func TestGuard_FindsABreachThatTheKernelDoesNotAnnounce(t *testing.T) {
+	t.Parallel()
+	for name, unified := range map[string]bool{"cgroup 1": false, "cgroup 2": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			// The refusal is that of a group above. It only shows when the first check is over.
+			group := fakeGroup(t, map[string]string{
+				"pids.events": "max 1", "pids.max": "100", "../pids.events": "max 0", "memory.events": "oom 0",
+			})
+			group.Unified = unified
+			g := &guard{group: group}
+			await := func(flag *bool) {
+				require.Eventually(t, func() bool {
+					g.mu.Lock()
+					defer g.mu.Unlock()
+					return *flag
+				}, time.Minute, 10*time.Millisecond)
+			}
+			g.watch()
+			defer g.leave()
+			await(&g.refused)
+
+			require.NoError(t, os.WriteFile(filepath.Join(group.Pids, "pids.peak"), []byte("100\n"), 0o600))
+			await(&g.settled)
+			require.Contains(t, g.enforce(), "too many processes: the limit is 100,")
+		})
+	}
+}
+
 func TestUsage_ExcludesThePageCache(t *testing.T) {
 	t.Parallel()
 	g := fakeGroup(t, map[string]string{

@@ -118,7 +118,7 @@ func TestLimits(t *testing.T) {
 	t.Parallel()
 	cage := newCage(t)
 	c := New(t)
-	agent := cage.start(t, "host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(), "--slots", "6",
+	agent := cage.start(t, "host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(), "--slots", "7",
 		"--cpus", "8", "--memory", "1G", "--cgroups", "delegated")
 	dir := c.create(t, "neighbour", 1, holds, "--memory", "48M", "--cpus", "0.5", "--report-interval", "200ms")
 	neighbour := pids(t, c, dir, 1)[0]
@@ -136,6 +136,7 @@ func TestLimits(t *testing.T) {
 		{"outlives-its-child", allocates + "; exec sleep 1000", "--memory=32M", outOfMemory},
 		{"ignores-its-child", allocates + "; exit 0", "--memory=32M", outOfMemory},
 		{"forks", forks, "--max-processes=40", "too many processes: the limit is 40,"},
+		{"forks-later", "sleep 1; " + forks, "--max-processes=40", "too many processes: the limit is 40,"},
 		{"forks-by-default", forks, "--memory=200M", "too many processes: the limit is 200,"},
 	}
 	for _, o := range offenders {
