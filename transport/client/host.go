@@ -339,7 +339,7 @@ func (h *hosting) execute(order *musterv1.Order, round uint64, lease time.Time) 
 
 // accept takes a spawn order: from then on the rank is held, whatever comes of it.
 func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64, lease time.Time) {
-	r := &Rank{Number: number, Order: order, host: h}
+	r := &Rank{Number: number, Order: order, host: h, orderLease: lease}
 	err := h.handler.Accept(r)
 	h.mu.Lock()
 	h.add(r)

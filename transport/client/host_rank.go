@@ -37,6 +37,7 @@ type Rank struct {
 	// unconfirmed: the run waits, and the cluster may have given it away since it was accepted.
 	unconfirmed bool
 	startBy     time.Time // the end of the lease under which it is spawned, by Client.now
+	orderLease  time.Time // the end of the lease in which its order has arrived; zero if it is resumed
 	// unchecked: the run waits for MemberConfig.Check or Fetch. portDue: it does not, and the cluster
 	// does not know the port of the run yet.
 	unchecked, portDue bool

@@ -124,6 +124,29 @@ func TestHosting_AsksAgainForAnOrderThatHasOutlastedItsLease(t *testing.T) {
 	require.Regexp(t, "hello highest=700.*spawn 700", strings.Join(acceptSlowly(t, time.Minute), "; "))
 }
 
+// Under rules of version 1, the cluster may have withdrawn the order without a stop. So the delays
+// before and after Spawn must not get one lease each.
+func TestHosting_StartsWithinTheLeaseInWhichTheOrderArrived(t *testing.T) {
+	const acceptTakes = testLease * 7 / 10
+	synctest.Test(t, func(t *testing.T) {
+		var heard timeline
+		f, r := newFakes(t, "n1"), newRecorder(&heard)
+		f.nodes["n1"].admit(501)
+		f.lead("n1", 100, 2, "n1")
+		f.nodes["n1"].session = spawnThen(&heard)
+		cfg := r.host()
+		cfg.Host = slowToAccept{r, acceptTakes}
+		m, err := f.client(t, "n1").Join(t.Context(), cfg)
+		require.NoError(t, err)
+		time.Sleep(acceptTakes + time.Second)
+		r.mu.Lock()
+		rank := r.ranks[700]
+		r.mu.Unlock()
+		require.Equal(t, testLease-acceptTakes-time.Second, rank.StartWithin())
+		require.NoError(t, m.Leave(t.Context()))
+	})
+}
+
 func TestHosting_OrderedExitsOfAWorldShareAReport(t *testing.T) {
 	var heard timeline
 	r, other := newRecorder(&heard), spawn(703, 0, 7)
