@@ -103,10 +103,20 @@ func (h *poolHistory) progress(s sighting, runs []Run) (late map[string]string, 
 			done, busy = append(done, w), min(busy, 1)
 		case !fits && w.Condition.Status == musterv1.Status_STATUS_PENDING:
 			continue
+		case hostsKnown && !fits && h.awaitsHostsAfterRestart(s, w):
+			continue
 		}
 		late[w.World] = fmt.Sprintf("%s has %d of %d ranks running, and is %v: %s", w.World, running, size, w.Condition.Status, w.Condition.Reason)
 	}
 	return late, done
+}
+
+// awaitsHostsAfterRestart reports whether an owner has restarted the lost ranks of a world, and
+// none has a host yet. No new attempt has begun, so the world is Unhealthy until its eviction.
+func (h *poolHistory) awaitsHostsAfterRestart(s sighting, w *musterv1.WorldView) bool {
+	hasHost := slices.ContainsFunc(w.Procs, func(p *musterv1.ProcView) bool { return p.Machine != "" })
+	wasRestarted := len(h.asked(w.World, h.lifeUntil(w.World, s.To), toRestart)) > 0
+	return w.Condition.Status == musterv1.Status_STATUS_UNHEALTHY && wasRestarted && !hasHost
 }
 
 func hostWorks(host *musterv1.HostView) bool {

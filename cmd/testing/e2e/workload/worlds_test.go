@@ -310,4 +310,17 @@ func TestPoolProgress_WaitsForWorldsThatFit(t *testing.T) {
 	s.record.BeginOutage("h1", "gone")
 	late, _ = progress()
 	require.Empty(t, late, "the other host is too small")
+
+	s.is(musterv1.Status_STATUS_UNHEALTHY)
+	s.world.Procs = []*musterv1.ProcView{{Proc: &musterv1.ProcRef{Incarnation: 101}}}
+	late, _ = progress()
+	require.Contains(t, late, "job-1", "it should have failed or restarted")
+
+	s.ask(change{subject: "job-1", wish: toRestart}, 18)
+	late, _ = progress()
+	require.Empty(t, late, "its restarted ranks wait for a host")
+
+	s.job.Shape.Dims[0] = 1
+	late, _ = progress()
+	require.Contains(t, late, "job-1", "the other host has room")
 }
