@@ -110,38 +110,67 @@ func (h *poolHistory) lostItsDevices(s sighting, view *musterv1.HostView, runs [
 // that has got a place since the read before shows that its team was within its limits.
 func (h *poolHistory) checkTeams(before, s sighting, view *musterv1.HostView) string {
 	for _, p := range view.Places {
-		j := h.jobs[p.World]
-		ofThisWorld := func(q *musterv1.HostedPlace) bool { return q.World == p.World }
-		if j.team == "" || slices.ContainsFunc(before.host(view.Name).GetPlaces(), ofThisWorld) {
+		team := h.jobs[p.World].team
+		if team == "" || !isNewPlace(before, view, p) {
 			continue
 		}
-		all, firm := h.holding(s, j.team)
-		within := func(c change) bool {
-			below := func(most *uint32, held, more int) bool { return most == nil || more == 0 || held <= int(*most) }
-			l := c.limits
-			return below(l.MaxSlots, all.slots, 1) && below(l.MaxGpus, all.gpus, len(p.Devices)) &&
-				(j.Preemptible || below(l.Slots, firm.slots, 1) && below(l.Gpus, firm.gpus, len(p.Devices)))
+		limits := h.limitsDuring(team, Span{before.From, s.To})
+		if len(limits) == 0 {
+			continue
 		}
-		if limits := h.limitsDuring(j.team, Span{before.From, s.To}); len(limits) > 0 && !slices.ContainsFunc(limits, within) {
+		if held := h.withoutAdmitted(before, s, team, limits); slices.Contains(held, p) {
+			all, firm := h.holding(held)
 			return fmt.Sprintf("takes %s, with which team %s holds %+v, and %+v without preemptible worlds, beyond {%v}",
-				p.World, j.team, all, firm, limits[0].limits)
+				p.World, team, all, firm, limits[0].limits)
 		}
 	}
 	return ""
 }
 
-type teamHolding struct{ slots, gpus int }
+func isNewPlace(before sighting, view *musterv1.HostView, p *musterv1.HostedPlace) bool {
+	ofThisWorld := func(q *musterv1.HostedPlace) bool { return q.World == p.World }
+	return !slices.ContainsFunc(before.host(view.Name).GetPlaces(), ofThisWorld)
+}
 
-// holding returns what all worlds of a team hold, and those that are not preemptible.
-func (h *poolHistory) holding(s sighting, team string) (all, firm teamHolding) {
+// withoutAdmitted returns the places of a team, without the new ones that its limits have allowed.
+// The limits may have changed between two new places. So it takes away, again and again, a place
+// that can have been the last to come.
+func (h *poolHistory) withoutAdmitted(before, s sighting, team string, limits []change) (held []*musterv1.HostedPlace) {
+	isNew := map[*musterv1.HostedPlace]bool{}
 	for _, host := range s.hosts {
 		for _, p := range host.Places {
-			if j := h.jobs[p.World]; j.team == team {
-				all = teamHolding{all.slots + int(p.Ranks), all.gpus + len(p.Devices)}
-				if !j.Preemptible {
-					firm = teamHolding{firm.slots + int(p.Ranks), firm.gpus + len(p.Devices)}
-				}
+			if h.jobs[p.World].team == team {
+				held = append(held, p)
+				isNew[p] = isNewPlace(before, host, p)
 			}
+		}
+	}
+	mayBeLast := func(p *musterv1.HostedPlace) bool {
+		return isNew[p] && slices.ContainsFunc(limits, func(c change) bool { return h.admits(c.limits, held, p) })
+	}
+	for i := slices.IndexFunc(held, mayBeLast); i >= 0; i = slices.IndexFunc(held, mayBeLast) {
+		held = slices.Delete(held, i, i+1)
+	}
+	return held
+}
+
+// admits reports whether some limits allow a place as the last of those that a team holds.
+func (h *poolHistory) admits(l *musterv1.TeamLimits, held []*musterv1.HostedPlace, p *musterv1.HostedPlace) bool {
+	all, firm := h.holding(held)
+	below := func(most *uint32, held, more int) bool { return most == nil || more == 0 || held <= int(*most) }
+	fitsMaximum := below(l.MaxSlots, all.slots, 1) && below(l.MaxGpus, all.gpus, len(p.Devices))
+	fitsShare := below(l.Slots, firm.slots, 1) && below(l.Gpus, firm.gpus, len(p.Devices))
+	return fitsMaximum && (h.jobs[p.World].Preemptible || fitsShare)
+}
+
+type teamHolding struct{ slots, gpus int }
+
+// holding returns the sum of some places, and of those whose worlds are not preemptible.
+func (h *poolHistory) holding(places []*musterv1.HostedPlace) (all, firm teamHolding) {
+	for _, p := range places {
+		all = teamHolding{all.slots + int(p.Ranks), all.gpus + len(p.Devices)}
+		if !h.jobs[p.World].Preemptible {
+			firm = teamHolding{firm.slots + int(p.Ranks), firm.gpus + len(p.Devices)}
 		}
 	}
 	return all, firm

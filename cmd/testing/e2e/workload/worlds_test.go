@@ -178,6 +178,13 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.place("job-2", "1")
 			s.ask(change{wish: toLimitTeam, subject: "red", limits: &musterv1.TeamLimits{Gpus: proto.Uint32(1)}}, 2)
 		}, func(s *poolStory) { s.job.Preemptible = true }},
+		{Devices, "team red holds", func(s *poolStory) {
+			// Neither limit allows both worlds. Once mended, job-1 fits the first, and job-2 the second.
+			s.place("job-2")
+			s.ask(change{wish: toLimitTeam, subject: "red", limits: &musterv1.TeamLimits{Slots: proto.Uint32(0)}}, 2)
+			s.ask(change{wish: toLimitTeam, subject: "red", limits: &musterv1.TeamLimits{Gpus: proto.Uint32(0)}}, 15)
+			s.jobs["job-2"].Exec.DevicesPerProc = 0
+		}, func(s *poolStory) { s.changes[0].limits.Slots = proto.Uint32(1) }},
 		{Restarts, "has used 1 restarts", func(s *poolStory) { s.world.Restarts = 1; s.strike("h1", 11, 19) }, func(s *poolStory) { s.end(Crashed, 12) }},
 		{Restarts, "after 0 failures", func(s *poolStory) {
 			s.ask(change{wish: toUpdate, subject: "job-1"}, 12)
