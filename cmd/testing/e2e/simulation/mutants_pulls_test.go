@@ -6,7 +6,7 @@ var pullMutants = []mutant{
 		"pulls := s.onlyAwaitsImage(w)", "pulls := false",
 	}},
 	{"a rank starts before the other hosts have its image", "pull-wait,pull-charge", "transport/client/host_lease.go", []string{
-		" && !r.awaitsRelease()", "",
+		" || r.awaitsRelease()", "",
 	}},
 	{"each world pulls for itself", "pull-once", "cmd/internal/host/images/pulls.go", []string{
 		"p.flights.do(ctx, r.pullKey(),", "p.flights.do(ctx, r.Key(),",
