@@ -132,6 +132,28 @@ func (r *diskRun) damageLastWrite(s *diskServer) {
 	}
 }
 
+// damageOpenMetaPage flips a bit in the newer meta page of a running server's raft.db. A commit
+// would now build on the older tree. Other checks notice the loss later, and would hide that.
+func (r *diskRun) damageOpenMetaPage(s *diskServer) {
+	path := filepath.Join(s.dir, "raft.db")
+	b, err := readWritten(path)
+	r.must(err)
+	r.flip(path, b, newerMetaPage(b)+16+r.below(64))
+	b, err = readWritten(path)
+	r.must(err)
+	r.locked(func() { s.process.damagedMetaPages = b[:2*os.Getpagesize()] })
+}
+
+// checkMetaPages is called before a commit. The caller holds run.mu.
+func (p *diskProcess) checkMetaPages(path string) {
+	if p.damagedMetaPages == nil {
+		return
+	}
+	if now, _ := readWritten(path); bytes.HasPrefix(now, p.damagedMetaPages) {
+		p.run.fail("durable", "%s commits to %s although a meta page is damaged", p.name, path)
+	}
+}
+
 // editTerm stores a term as v1.4.0 does.
 func (r *diskRun) editTerm(s *diskServer, edit func(uint64) uint64) {
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(s.dir, "raft.db"), BoltOptions: &bbolt.Options{NoFreelistSync: true}})

@@ -166,7 +166,7 @@ func (r *diskRun) damageRunning() {
 		r.resume(c.victim)
 	}
 	c.victim.mayBeDamaged = true
-	r.damage(c.victim)
+	oneOf(r.dice, r.damage, r.damage, r.damage, r.damageOpenMetaPage)(c.victim)
 	r.setFaults(c.victim, writeFaults{crashShare: oneOf(r.dice, 0, 0, 0.05)})
 	r.work(time.Second)
 	if r.chance(0.5) { // The laggards need the damaged part.

@@ -56,7 +56,7 @@ var diskMutants = []mutant{
 
 	// While it runs.
 	{"a deleted log takes entries", "durable", "", edits{"storage/filelog_write.go": {"StoreLogs(logs), f.checkNames())", "StoreLogs(logs))"}}},
-	{"bbolt writes to a damaged tree", wrongData + ",sound", "", edits{"storage/bolt.go": {
+	{"bbolt writes to a damaged tree", "durable", "", edits{"storage/bolt.go": {
 		"c, err := readBolt(db.file, from, to, nil)", "c, err := content{}, error(nil)",
 	}}},
 	{"the log is not scrubbed", "sound", "TestScrub_ReplacesRotOnAllServers", edits{"storage/scrub.go": {", c.s.files.scrub(pace))", ")"}}},

@@ -62,6 +62,9 @@ func (p *diskProcess) at(path string, step diskhook.Step, tear func(path string)
 		return syscall.EIO
 	}
 	p.trackUnsynced(path, step)
+	if step == diskhook.BeforeCommit {
+		p.checkMetaPages(path)
+	}
 	if step == diskhook.AfterCommit {
 		tear = p.tearCommit
 	}

@@ -55,6 +55,8 @@ type diskProcess struct {
 	disk     *ledger.Disk   // nil until the store is open, and for a stand-in
 	unsynced unsynced
 	state    tally
+
+	damagedMetaPages []byte // see damageOpenMetaPage
 }
 
 func (r *diskRun) newDir(s *diskServer) string {

@@ -36,7 +36,8 @@ import (
 //	sound       no files count as damaged that only a crash or a failed write has touched, or that
 //	            a running node has had the time to scrub
 //	starts      a node starts, whatever the damage
-//	durable     a node neither writes to a deleted log, nor over the last synced tree of bbolt
+//	durable     a node writes neither to a deleted log, nor over the last synced tree of bbolt, nor
+//	            to a raft.db with a damaged meta page
 //	permission  a node sets its files aside only while a majority runs without it
 //	progress    all nodes become healthy voters again
 

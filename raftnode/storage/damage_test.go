@@ -79,6 +79,23 @@ func TestDamage_InTheLog(t *testing.T) {
 	}
 }
 
+// If the newer meta page is damaged, bbolt uses the other one, and forgets its last transaction.
+func TestDamage_BoltBuildsOnNoOlderTree(t *testing.T) {
+	t.Parallel()
+	const pageHeader = 16
+	for page := range 2 { // either can be the newer one
+		dir := t.TempDir()
+		s := longLog(t, dir, Bolt)
+		path := filepath.Join(dir, boltFile)
+		overwrite(t, path, int64(page*os.Getpagesize()+pageHeader), []byte("rot"))
+		require.Error(t, s.cache.StoreLog(&raft.Log{Index: 201, Term: 1}), "page %d", page)
+		damage, _ := s.Damaged()
+		require.NotNil(t, damage)
+		require.Equal(t, path, damage.Path)
+		require.NoError(t, s.Close())
+	}
+}
+
 func TestDamage_TornWriteIsNone(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
