@@ -53,7 +53,7 @@ func refuseVersion5() *musterv1.Outcome {
 		"this requires rules of version 6; see 'muster cluster upgrade-check'")
 }
 
-// The gates of version 6, which is open.
+// The gates of version 6, which is released and closed.
 const (
 	// Before, no world and no exec was bound to the lease of its caller.
 	callersHoldLeases = version6

@@ -151,6 +151,19 @@ var plants = map[string]plant{
 	"a variable of salloc": {".go", ` KILL_CMD:kill-command`, ``, by("variables", `^muster salloc reads SALLOC_KILL_CMD$`)},
 	"a variable of enroot": {".go", `"ENROOT_CONFIG_PATH"`, `"PLANTED"`, by("variables", `^muster reads ENROOT_CONFIG_PATH$`)},
 	"a label of trouble":   {".go", `(job_trouble", .*)"owner"`, `$1"planted"`, by("metrics", `^muster_job_trouble\{owner\}$`)},
+
+	// Only v1.5.0 has these.
+	"a field of outboxes":   {".proto", `Outbox outbox = 660;`, `Outbox outbox = 999;`, by("protocol", `"outbox" on message`)},
+	"a function for events": {".go", `(func |client\.)RanksOf\(e`, `${1}PlantedRanksOf(e`, by("go", `client\.RanksOf: removed`)},
+	"a flag for pinning":    {".go", `"pin-cpus"`, `"planted-cpus"`, by("commands", `^muster host: --pin-cpus bool$`)},
+	"the rate of mail": {".go", `"mail-rate"`, `"planted-rate"`, map[string]string{
+		"commands": `^muster server: --mail-rate uint16$`,
+		"options":  `^(config key mail-rate|server variable MUSTER_MAIL_RATE)$`,
+	}},
+	"a metric of repairs":     {".go", `"muster_node_log_in_doubt"`, `"muster_planted_doubt"`, by("metrics", `^muster_node_log_in_doubt`)},
+	"the route of the log":    {".go", `"GET /debug/log"`, `"GET /debug/planted"`, by("routes", `^GET /debug/log$`)},
+	"a variable for GPU jobs": {".go", `\["SLURM_CPUS_PER_GPU"\]`, `["PLANTED"]`, by("variables", ` gets SLURM_CPUS_PER_GPU$`)},
+	"a Python name of v1.5.0": {".py", `\bdefault_cpus_per_gpu\b`, `planted_cpus`, by("python", `set_team\(default_cpus_per_gpu\)`)},
 }
 
 // TestPlantedBreaks builds one copy of the tree with all plants. Each guard must name its breaks,
