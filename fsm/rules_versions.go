@@ -18,7 +18,7 @@ import musterv1 "muster/proto/muster/v1"
 // upgrade_*.txt show clusters that move to the next one.
 
 // MachineVersion is the newest version of the rules that this binary knows.
-const MachineVersion = version6
+const MachineVersion = version7
 
 const (
 	version2 = 2
@@ -26,6 +26,7 @@ const (
 	version4 = 4
 	version5 = 5
 	version6 = 6
+	version7 = 7
 )
 
 // follows reports whether the behaviour of a gate applies.
@@ -52,6 +53,8 @@ func refuseVersion5() *musterv1.Outcome {
 	return refuse(musterv1.Reason_REASON_UNSUPPORTED,
 		"this requires rules of version 6; see 'muster cluster upgrade-check'")
 }
+
+// Version 7 is open. Its gates go here.
 
 // The gates of version 6, which is released and closed.
 const (

@@ -14,7 +14,7 @@ import (
 
 const (
 	// Current is the newest version of the rules whose requests a client of this tree can make.
-	Current = 6
+	Current = 7
 	// Key is the metadata in which a client sends Current. Clients without it have version 1.
 	Key = "muster-version"
 
