@@ -116,10 +116,13 @@ func (w *world) mayOrderSpawns() bool {
 
 // refreshMasterAddress stores where the processes of w meet, which is at the machine of rank 0. An
 // earlier address stays as long as any rank runs, or if no other master will come. A new address
-// gets the given port, which may be 0. The result is false if there is no address, and rank 0 has
-// no machine yet.
+// gets the given port, which may be 0, or the earlier port if the new master will not choose one.
+// The result is false if there is no address, and rank 0 has no machine yet.
 func (s *State) refreshMasterAddress(w *world, port uint32) bool {
 	if s.masterMoved(w) && !s.isAnyRunning(w, nil) && !s.masterIsGoneForGood(w) {
+		if port == 0 && s.masterChoosesNoPort(w) {
+			port = w.rec.MasterPort
+		}
 		s.setMaster(w, nil, 0)
 	}
 	if w.rec.MasterAddress != "" {

@@ -54,7 +54,11 @@ func refuseVersion5() *musterv1.Outcome {
 		"this requires rules of version 6; see 'muster cluster upgrade-check'")
 }
 
-// Version 7 is open. Its gates go here.
+// The gates of version 7, which is open.
+const (
+	// Before, a rank never started if place 0 had completed, and its host then got a new agent.
+	replacedMastersKeepPort = version7
+)
 
 // The gates of version 6, which is released and closed.
 const (

@@ -107,6 +107,12 @@ func (s *State) masterIsGoneForGood(w *world) bool {
 	return s.follows(goneMastersKeepAddress) && s.masterOf(w) == nil && !s.wantsHost(w, 0)
 }
 
+// masterChoosesNoPort reports whether the host of rank 0 has no rank left for which it could choose
+// a port. That matters if it gets a new agent, as in hosts_master_replaced.txt.
+func (s *State) masterChoosesNoPort(w *world) bool {
+	return s.follows(replacedMastersKeepPort) && s.firstPlaceHasCompleted(w)
+}
+
 // outlivesMaster reports whether the independent ranks of w go on without the host of rank 0. They
 // do if that host has gone after all its ranks had completed. Those ranks need not run again when
 // another rank fails.
@@ -114,6 +120,11 @@ func (s *State) outlivesMaster(w *world) bool {
 	if !s.areIndependent(w.rec) || s.hostOf(w, 0) != nil || w.rec.MasterPort == 0 {
 		return false
 	}
+	return s.firstPlaceHasCompleted(w)
+}
+
+// firstPlaceHasCompleted reports whether a host has run all ranks of place 0 to their completion.
+func (s *State) firstPlaceHasCompleted(w *world) bool {
 	from, to := RanksOf(w.rec, 0)
 	for rank := from; rank < to; rank++ {
 		_, rec := s.lookup(id.Worker(w.rec.World, rank))
