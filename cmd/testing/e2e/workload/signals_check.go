@@ -20,7 +20,7 @@ func (h *poolHistory) checkSignal(run Run, runs []Run) {
 		near = h.lifeUntil(run.World, run.Signaled) // the world has not recovered from its cause
 	}
 	hasCause := h.hasCause(run, runs, near) || h.jobHasCause(run, runs, near) ||
-		h.shrinksAtStart(run, runs, near) || h.meetsNewAgent(run, near)
+		h.shrinksAtStart(run, runs, near) || h.meetsNewAgent(run, runs, near)
 	if !hasCause && !h.isOutOfTime(run) && !h.followsPolicy(run, runs) {
 		h.failRun(Outcome, run.Signaled, run, run, "%v is asked to end without a cause since %s", run, h.record.Since(near.From))
 	}
@@ -71,7 +71,12 @@ func (h *poolHistory) jobHasCause(run Run, runs []Run, span Span) bool {
 
 // jobLostHost reports whether a fault or a drain has struck a host of a job in a span.
 func (h *poolHistory) jobLostHost(name string, runs []Run, span Span) bool {
-	var hosts []string
+	hosts := h.hostsOfJob(name, runs)
+	return h.disturbed(span, hosts...) || h.hasDrainBegun(hosts, span)
+}
+
+// hostsOfJob returns the hosts that the worlds of a job are known to have had.
+func (h *poolHistory) hostsOfJob(name string, runs []Run) (hosts []string) {
 	for _, other := range runs {
 		if other.Job == name {
 			hosts = append(hosts, other.Host)
@@ -82,7 +87,7 @@ func (h *poolHistory) jobLostHost(name string, runs []Run, span Span) bool {
 			hosts = append(hosts, h.hostsIn(e)...)
 		}
 	}
-	return h.disturbed(span, hosts...) || h.hasDrainBegun(hosts, span)
+	return hosts
 }
 
 // shrinksAtStart reports whether an elastic world begins another attempt, since one of its hosts
@@ -95,14 +100,19 @@ func (h *poolHistory) shrinksAtStart(run Run, runs []Run, span Span) bool {
 	return h.wasStoppedAs(run, runs, "a host has gone before it started its ranks")
 }
 
-// meetsNewAgent reports whether the agent of a run has lost its state, and its lease ran into a
-// span. The next agent stops the run when it joins. It must await the end of that lease unless the
-// leader has seen its predecessor go.
-func (h *poolHistory) meetsNewAgent(run Run, span Span) bool {
+// meetsNewAgent reports whether the agent of a run, or of its peers, has lost its state, and its lease
+// ran into a span. The next agent must await the end of that lease unless the leader has seen its
+// predecessor go. Its join then ends the ranks of that host, which is a cause for their peers.
+func (h *poolHistory) meetsNewAgent(run Run, runs []Run, span Span) bool {
+	hostsOfPeers := h.placed[run.Generation]
+	if run.Job != "" && h.jobs[run.World].role != taskRole {
+		hostsOfPeers = h.hostsOfJob(run.Job, runs)
+	}
 	return slices.ContainsFunc(h.record.Outages(), func(o Outage) bool {
-		forgetsRun := o.Fault == StateLost && o.Machine == run.Host && !o.From.Before(run.From)
+		forgetsRun := o.Machine == run.Host && !o.From.Before(run.From)
+		forgetsPeers := o.Machine != run.Host && slices.Contains(hostsOfPeers, o.Machine)
 		lastLease := Span{o.From, o.From.Add(h.lease)}
-		return forgetsRun && lastLease.Overlaps(span)
+		return o.Fault == StateLost && (forgetsRun || forgetsPeers) && lastLease.Overlaps(span)
 	})
 }
 

@@ -102,6 +102,12 @@ func (s *poolStory) strike(host string, from, to float64) {
 	s.record.outages = append(s.record.outages, Outage{Span{second(from), second(to)}, host, "fault"})
 }
 
+// loseStateOfOtherHost replaces the agent of h2 at 29 s, and stops job-1 on h1 later.
+func (s *poolStory) loseStateOfOtherHost(signaledAt float64) {
+	s.record.outages = []Outage{{Span{second(29), second(30)}, "h2", StateLost}}
+	s.first.Signaled = second(signaledAt)
+}
+
 // announce makes an event about job-1 the only one.
 func (s *poolStory) announce(number uint64, text string) {
 	e := seenEvent{Event: &musterv1.Event{Generation: 1, Number: number, Text: text}}
@@ -230,6 +236,16 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.record.outages = []Outage{{Span{second(29), second(30)}, "h1", StateLost}}
 			s.first.Signaled = second(50)
 		}, func(s *poolStory) { s.first.Signaled = second(48) }},
+		{Outcome, "without a cause", func(s *poolStory) { s.loseStateOfOtherHost(42) }, func(s *poolStory) { s.notePlaced(1, "h2") }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.loseStateOfOtherHost(50)
+			s.notePlaced(1, "h2")
+		}, func(s *poolStory) { s.first.Signaled = second(48) }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.loseStateOfOtherHost(42)
+			peer := s.start("h2", 11, 1, 101)
+			peer.World, peer.Generation, peer.Job = "job-2", 2, "set-1"
+		}, func(s *poolStory) { s.first.Job = "set-1" }},
 		{Outcome, "without a cause", func(s *poolStory) { s.shrinkAtStart("h2", hostHasGone) }, func(s *poolStory) { s.notePlaced(1, "h2") }},
 		{Outcome, "without a cause", func(s *poolStory) { s.shrinkAtStart("h1", "cordoned") }, func(s *poolStory) { s.announce(102, hostHasGone) }},
 		{Outcome, "without a cause", func(s *poolStory) {
