@@ -186,7 +186,8 @@ func (a *members) check() {
 	for _, l := range a.watchers.losses {
 		// The silence was a lease of cluster time. That may have been much longer by our clock.
 		span := Span{a.operations.notYet(l.clock - a.cfg.Lease - clockLag), l.seen}
-		checkLoss(record, l.machine, a.operations.notYet(l.joined-clockLag), span, a.cfg.Lease)
+		beforeGrace := a.operations.notYet(l.clock - a.cfg.Lease - electionGrace - clockLag)
+		checkLoss(record, l.machine, a.operations.notYet(l.joined-clockLag), beforeGrace, span, a.cfg.Lease)
 	}
 	for _, m := range a.all {
 		_ = m.client.Close() // nothing depends on it
@@ -209,8 +210,9 @@ func checkVerdict(record *Record, machine string, life Span, lease time.Duration
 const electionGrace = 2 * time.Second
 
 // checkLoss demands that the outages of a machine explain why it was silent for a lease within a
-// span. The incarnation has not joined before the given time.
-func checkLoss(record *Record, machine string, joined time.Time, span Span, lease time.Duration) {
+// span. The incarnation has not joined before joined. If an election has delayed the expiry, the
+// silence may have begun at beforeGrace, which is one grace of cluster time before the span.
+func checkLoss(record *Record, machine string, joined, beforeGrace time.Time, span Span, lease time.Duration) {
 	outages := record.Outages()
 	for i, o := range outages {
 		if o.Fault == StateLost && !o.From.Before(joined) {
@@ -223,7 +225,7 @@ func checkLoss(record *Record, machine string, joined time.Time, span Span, leas
 		slices.ContainsFunc(outages, func(o Outage) bool { return o.Machine == machine && o.From.Before(span.To) })
 	silent := span
 	if slices.ContainsFunc(outages, func(o Outage) bool { return o.Machine == "" && o.Overlaps(span) }) {
-		silent.From = span.From.Add(-electionGrace)
+		silent.From = beforeGrace
 	}
 	if mayHaveEnded && record.restoredDuring(silent) {
 		return

@@ -33,9 +33,30 @@ func TestCheckLoss(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			record := &Record{outages: c.outages, restores: c.restores}
-			checkLoss(record, "a", time.Unix(60, 0), seconds(99, 112), lease)
+			checkLoss(record, "a", time.Unix(60, 0), time.Unix(97, 0), seconds(99, 112), lease)
 			requireVerdict(t, record, c.want)
 		})
+	}
+}
+
+// The cluster clock stands still without a leader, so a grace can be longer by our clock.
+func TestMembersCheck_CountsTheGraceInClusterTime(t *testing.T) {
+	for expiry, want := range map[time.Duration]string{112200 * time.Millisecond: "", 114500 * time.Millisecond: "has expired"} {
+		record := &Record{
+			restores: []Span{{second(99.5), second(100)}},
+			outages:  []Outage{{Span: Span{second(100), second(105)}}, {Span: Span{second(114), second(115)}}},
+		}
+		reads := &operations{}
+		for at, clock := 99.0, 99*time.Second; at < 120; at, clock = at+0.5, clock+500*time.Millisecond {
+			if clock == 100500*time.Millisecond {
+				at += 4 // without a leader
+			}
+			reads.history = append(reads.history, operation{Span: Span{From: second(at)}, verb: verbRead, clock: clock})
+		}
+		lost := loss{machine: memberName(leavingRank), clock: expiry, seen: second(expiry.Seconds() + 4)}
+		a := &members{cfg: &Config{Record: record, Lease: 10 * time.Second}, operations: reads, watchers: &watchers{losses: []loss{lost}}}
+		a.check()
+		requireVerdict(t, record, want)
 	}
 }
 
