@@ -25,7 +25,7 @@ func newBatchPlan(seed uint64) plan {
 
 // forBatch returns a setup that suits workload.RunBatchJobs.
 func (s setup) forBatch() setup {
-	s.secured, s.oldRules, s.hosts = true, false, nil
+	s.secured, s.hosts = true, nil
 	s.raftTimeout = 1500 * time.Millisecond // heartbeats would be most of the cost
 	for i := range 5 {
 		s.hosts = append(s.hosts, workload.Host{Name: fmt.Sprint("h", i+1), Slots: 8, Devices: strings.Split("01234567", "")})

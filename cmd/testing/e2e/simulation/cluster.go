@@ -59,7 +59,7 @@ type cluster struct {
 // execute runs a plan in a synctest bubble, and leaves the cluster running. It ends with a call of
 // finish, which must not return. After some violations, another goroutine makes that call at once.
 func execute(p plan, finish func(*workload.Record)) {
-	setup, run := newSetup(p.Seed), (*cluster).executeUsual
+	setup, run := newSetup(p), (*cluster).executeUsual
 	switch p.Variant {
 	case greedyPlan:
 		setup, run = setup.forGreedy(), (*cluster).executeGreedy
@@ -78,6 +78,7 @@ func execute(p plan, finish func(*workload.Record)) {
 		c.record.Failf(workload.Progress, time.Now(), nil, "a new cluster has no leader after %v", leaderTime)
 		finish(c.record)
 	}
+	c.noteFirstRules()
 	run(c, p, workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
 		ConnectAs: c.connectAs(), Uploads: true, Images: true, Starts: true,
@@ -124,7 +125,7 @@ func newCluster(seed uint64, setup setup, finish func(*workload.Record)) *cluste
 	c.finish = finish
 	c.disks = newDisks(c.record, finish)
 	for range firstServers {
-		c.addServer(!c.setup.oldRules)
+		c.addServer(c.setup.rules)
 	}
 	for _, offer := range c.setup.hosts {
 		h := &host{machine: machine{name: offer.Name, cluster: c}, offer: offer, ports: map[string]bool{}}
@@ -135,13 +136,13 @@ func newCluster(seed uint64, setup setup, finish func(*workload.Record)) *cluste
 	return c
 }
 
-func (c *cluster) addServer(upgraded bool) *server {
+func (c *cluster) addServer(rules uint32) *server {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.named++
 	s := &server{machine: machine{name: fmt.Sprint("n", c.named), cluster: c}, joins: c.named > len(firstServers)}
 	s.Peer = inprocess.PeerAt(s.name)
-	s.upgraded.Store(upgraded)
+	s.rules.Store(rules)
 	c.servers = append(c.servers, s)
 	go s.supervise(s.run)
 	return s

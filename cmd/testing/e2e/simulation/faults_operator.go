@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"muster/cmd/testing/e2e/workload"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/archives"
 )
@@ -58,7 +57,7 @@ var serverChanges = []kind{
 		if dead := s.random.IntN(2) == 0; dead {
 			old.powerOff()
 		}
-		successor := s.addServer(old.upgraded.Load())
+		successor := s.addServer(old.rules.Load())
 		if s.insist("replace "+old.name, func(ctx context.Context) error {
 			_, err := s.admin.RemoveNode(ctx, &musterv1.RemoveNodeRequest{ServerId: id, Successor: successor.name})
 			return err
@@ -69,27 +68,6 @@ var serverChanges = []kind{
 		s.insist("see all servers vote", s.allVote)
 	}),
 }
-
-// upgrade restarts each server with the newest rules. They apply from the next leader on.
-var upgrade = oneAtATime("the servers are upgraded", func(s *strike) {
-	defer s.begin("all", true)()
-	for _, one := range s.allServers() {
-		restart := one.stop()
-		one.upgraded.Store(true)
-		restart()
-		time.Sleep(between(s.random, time.Second, 5*time.Second))
-	}
-	if s.insist("move the rules", func(ctx context.Context) error {
-		status, err := s.admin.Status(ctx, &musterv1.StatusRequest{})
-		if err != nil || status.GetState().GetMachineVersion() == fsm.MachineVersion {
-			return err
-		}
-		_, err = s.admin.TransferLeader(ctx, &musterv1.TransferLeaderRequest{})
-		return errors.Join(fmt.Errorf("they are held back by %q", status.GetState().GetHeldBackBy()), err)
-	}) {
-		s.record.Reach(rulesMoved, "")
-	}
-})
 
 // oneAtATime returns a kind that waits until other changes of servers are complete.
 func oneAtATime(name string, change func(*strike)) kind {

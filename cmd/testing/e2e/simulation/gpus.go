@@ -25,7 +25,7 @@ func newGPUPlan(seed uint64) plan {
 
 // forGPUs returns a setup with the hosts that workload.RunGPUFaults needs.
 func (s setup) forGPUs() setup {
-	s.oldRules, s.hosts = false, nil
+	s.hosts = nil
 	for i := range 5 {
 		s.hosts = append(s.hosts, workload.Host{Name: fmt.Sprint("h", i+1), Slots: 6, Devices: []string{"0", "1", "2", "3", "4", "5"}})
 	}

@@ -19,7 +19,7 @@ func newGreedyPlan(seed uint64) plan {
 
 // forGreedy returns a setup with teams, and with the hosts that workload.RunGreedy needs.
 func (s setup) forGreedy() setup {
-	s.secured, s.oldRules, s.hosts = true, false, nil
+	s.secured, s.hosts = true, nil
 	for i := range 6 {
 		name := fmt.Sprint("h", i+1)
 		labels := map[string]string{workload.HostLabel: name}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/cmd/testing/e2e/workload"
+	"muster/fsm"
 )
 
 const (
@@ -47,7 +48,9 @@ const (
 type plan struct {
 	Seed    uint64
 	Variant variant
-	Faults  []fault
+	// Rules is the version with which the cluster starts; 0 stands for the newest.
+	Rules  uint32
+	Faults []fault
 }
 
 func (p plan) String() string { return fmt.Sprintf("seed %d (%s)", p.Seed, p.Variant) }
@@ -80,13 +83,13 @@ func (f fault) String() string {
 
 // newPlan enables a random subset of the kinds. With all of them at once, some would hide others: a
 // cluster without a leader sends no orders.
-func newPlan(seed uint64) plan {
+func newPlan(seed uint64, rules uint32) plan {
 	r := rand.New(rand.NewPCG(seed, faultStream))
 	var enabled []string
 	for _, i := range r.Perm(len(kinds))[:2+r.IntN(7)] {
 		enabled = append(enabled, kinds[i].name)
 	}
-	p := plan{Seed: seed, Variant: usualPlan}
+	p := plan{Seed: seed, Variant: usualPlan, Rules: rules}
 	draw := func(kind string) fault {
 		return fault{Kind: kind, At: between(r, time.Second, faultTime-5*time.Second), For: drawLength(r), Pick: r.Uint64()}
 	}
@@ -97,7 +100,7 @@ func newPlan(seed uint64) plan {
 		}
 		p.Faults = append(p.Faults, f)
 	}
-	if newSetup(seed).oldRules {
+	if rules < fsm.MachineVersion {
 		p.Faults = append(p.Faults, draw(upgrade.name))
 	}
 	slices.SortStableFunc(p.Faults, func(a, b fault) int { return cmp.Compare(a.At, b.At) })
@@ -116,17 +119,18 @@ func drawLength(r *rand.Rand) time.Duration {
 // setup is how a cluster is built.
 type setup struct {
 	hosts                                  []workload.Host
-	secured, oldRules, restores            bool
+	rules                                  uint32
+	secured, restores                      bool
 	raftTimeout, networkDelay, diskLatency time.Duration
 	// orphanAfter is the setting "orphan"; 0 means that programs run on without a leader.
 	orphanAfter   time.Duration
 	snapshotBytes int64
 }
 
-func newSetup(seed uint64) setup {
-	r := rand.New(rand.NewPCG(seed, setupStream))
+func newSetup(p plan) setup {
+	r := rand.New(rand.NewPCG(p.Seed, setupStream))
 	s := setup{
-		secured: r.IntN(4) == 0, oldRules: r.IntN(4) == 0, restores: r.IntN(4) == 0,
+		rules: cmp.Or(p.Rules, fsm.MachineVersion), secured: r.IntN(4) == 0, restores: r.IntN(4) == 0,
 		raftTimeout:  pick(r, 200*time.Millisecond, 1500*time.Millisecond, 1500*time.Millisecond),
 		networkDelay: pick(r, 0, 200*time.Microsecond, 2*time.Millisecond),
 		diskLatency:  pick(r, 500*time.Microsecond, 2*time.Millisecond, 4*time.Millisecond),

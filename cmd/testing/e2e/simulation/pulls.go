@@ -22,7 +22,7 @@ func newPullPlan(seed uint64) plan {
 
 // forPulls returns a setup with the hosts that workload.RunPulls needs.
 func (s setup) forPulls() setup {
-	s.oldRules, s.hosts = false, nil
+	s.hosts = nil
 	s.raftTimeout = 1500 * time.Millisecond // heartbeats are most of the cost of a long run
 	for i := range 3 {
 		s.hosts = append(s.hosts, workload.Host{Name: fmt.Sprint("h", i+1), Slots: 8})

@@ -20,11 +20,11 @@ type server struct {
 	// joins is true unless it is one of the first three.
 	joins bool
 
-	uploads   atomic.Value // the archives.Store of its latest process
-	upgraded  atomic.Bool  // it knows the rules of version 2
-	clock     atomic.Int64 // by how much its wall clock is wrong
-	diskShort gate         // less than --min-free is left
-	diskLost  atomic.Bool  // the next process finds an empty one
+	uploads   atomic.Value  // the archives.Store of its latest process
+	rules     atomic.Uint32 // the newest version that its binary knows
+	clock     atomic.Int64  // by how much its wall clock is wrong
+	diskShort gate          // less than --min-free is left
+	diskLost  atomic.Bool   // the next process finds an empty one
 	node      atomic.Pointer[node.Node]
 
 	disk    atomic.Pointer[serverDisk] // of its latest process
@@ -77,8 +77,8 @@ func (s *server) config(p *process) node.Config {
 		return 1 << 40, nil
 	}
 	cfg.Settings.Timeouts.LeaseNs, cfg.Settings.OrphanNs = int64(lease), int64(setup.orphanAfter)
-	if !s.upgraded.Load() {
-		cfg.Rules = 1
+	cfg.Rules = s.rules.Load()
+	if cfg.Rules < fsm.LeaderSchedules {
 		cfg.Settings.UnrequestedDevices, cfg.Settings.MinRunNs, cfg.Settings.PreemptWaitNs = "", 0, 0 // it lacks these
 	}
 	if s.joins || s.cluster.wasReplaced.Load() {

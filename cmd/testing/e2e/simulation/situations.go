@@ -17,7 +17,6 @@ const (
 	suffixDeleted     workload.Situation = "a server deleted entries that its leader lacked"
 	serverRejoined    workload.Situation = "a server rejoined with an empty disk"
 	serverReplaced    workload.Situation = "a server was replaced"
-	rulesMoved        workload.Situation = "the rules moved to the latest version"
 	fileLost          workload.Situation = "a host lost a file that was not synced"
 	programAdopted    workload.Situation = "an agent adopted a running program"
 	exitAdopted       workload.Situation = "an agent found an exit that it had missed"
@@ -37,12 +36,12 @@ const (
 )
 
 // required are the situations that a test of many seeds must reach.
-var required = append([]workload.Situation{
-	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, rulesMoved, fileLost, programAdopted, exitAdopted,
+var required = slices.Concat([]workload.Situation{
+	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, fileLost, programAdopted, exitAdopted,
 	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim, streamResumed,
 	pullHung, pullCanceled, pullOrphaned, requestOvertaken, suffixDeleted, directoryReused, startedWarm, nodeStopped,
 	callerOutlasted, callerLost,
-}, workload.Situations...)
+}, rulesSituations(), workload.Situations)
 
 // Common situations, which only faults look for.
 const (

@@ -11,16 +11,13 @@ import (
 // A planned drain closes a host at once, and drains it at a deadline on the cluster clock. Until
 // then it stops only worlds that restart, at the end of a save.
 
-// plannedDrainRules is the first version of the rules that has planned drains.
-const plannedDrainRules = 3
-
 // plannedReason tells a planned drain from others.
 const plannedReason = closedReason + ", as planned"
 
 // drain drains a host now, or plans that.
 func (u *owner) drain(host string) {
 	c := change{wish: toDrain, subject: host, grace: u.drawGrace()}
-	if u.percent(50) && u.follows(plannedDrainRules) {
+	if u.percent(50) && u.rules.known() >= plannedDrainRules {
 		c.by = u.seconds(2, 10)
 	}
 	u.changeHost(c)

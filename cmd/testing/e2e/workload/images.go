@@ -36,9 +36,6 @@ func (i Image) pinned() *musterv1.Image {
 	return &musterv1.Image{Name: string(name), Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(name))}
 }
 
-// imageRules is the first version of the rules that has images.
-const imageRules = 4
-
 // image draws one for the usual worlds; mostly nil. Its pull ends in time for their checks.
 func (d dice) image() *musterv1.Image {
 	if !d.percent(25) {

@@ -88,23 +88,20 @@ func (u *submitter) draw(name string) *musterv1.JobSpec {
 }
 
 // constrain may add what interrupts all roles without a failure.
-func (u *submitter) constrain(spec *musterv1.JobSpec) {
+func (u *submitter) constrain(spec *musterv1.JobSpec, rules uint32) {
 	preemptible, limited := u.percent(30), u.percent(30)
 	for _, role := range spec.Roles {
 		if preemptible {
 			role.World.Preemptible, role.World.Priority = true, -1
 		}
 		if limited {
-			role.World.TimeLimitNs, role.World.RequeueAtLimit = int64(3500*time.Millisecond), 1
+			role.World.TimeLimitNs = int64(3500 * time.Millisecond)
+		}
+		if limited && rules >= requeueAtLimitRules {
+			role.World.RequeueAtLimit = 1
 		}
 	}
 }
-
-// noTorchrunRules is the first version of the rules that has Exec.NoTorchrun.
-const noTorchrunRules = 4
-
-// requeueRules is the first version of the rules that has the fields of drawOrder.
-const requeueRules = 4
 
 // drawOrder may let a job wait for a failure or for its namesakes, and accept requeues. All jobs
 // here are namesakes.
@@ -125,11 +122,8 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	}
 	ctx, cancel := patiently()
 	defer cancel()
-	found, _ := u.client.Cluster().Status(ctx, &musterv1.StatusRequest{})
-	rules := found.GetState().GetMachineVersion()
-	if rules >= sharedRules {
-		u.constrain(spec)
-	}
+	rules := u.pool.rules.known()
+	u.constrain(spec, rules)
 	if rules >= noTorchrunRules {
 		drawOne(u.dice, spec.Roles...).World.Exec.NoTorchrun = u.percent(30)
 	}

@@ -103,7 +103,7 @@ func (h *jobHistory) checkRuns(runs []Run) {
 			h.record.Failf(check, run.From, []string{run.Job, run.World}, "%v %s", run, text)
 		}
 		switch at := h.completed[run.World]; {
-		case !at.IsZero() && at.Before(run.From):
+		case !at.IsZero() && at.Before(run.From) && !s.mayStartLate(run, generations[run.World]):
 			fail(Once, "runs again after it was reported as completed")
 		case s.Array != nil && len(generations[run.World]) > 1+s.retries:
 			fail(Once, "repeats a task without a retry")

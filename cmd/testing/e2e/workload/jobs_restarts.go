@@ -11,9 +11,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// sharedRules is the version of the rules from which on new jobs restart as worlds do.
-const sharedRules = 3
-
 // noteCharges notes the restarts that the roles and the living worlds of a job have used.
 func (s *set) noteCharges(j *musterv1.JobView, living []*musterv1.WorldView) {
 	if s.charges == nil {
@@ -33,12 +30,9 @@ func (s *set) noteCharges(j *musterv1.JobView, living []*musterv1.WorldView) {
 func (u *submitter) checkRestarts(runs []Run) {
 	for _, name := range slices.Sorted(maps.Keys(u.sets)) {
 		s := u.sets[name]
-		if s.rules < sharedRules { // released rules keep their faults
-			continue
-		}
 		crashes := map[string]uint32{}
 		for _, run := range runs {
-			if run.Job == name && run.End == Crashed {
+			if run.Job == name && (run.End == Crashed || u.pool.chargedForUndoneStop(run, time.Now())) {
 				crashes[run.World]++
 				crashes[s.roleOf(run.World).GetName()]++
 			}
@@ -68,7 +62,7 @@ func (u *submitter) judgeEnd(s *set, crashes map[string]uint32, runs []Run) (_ C
 		if role.World.TimeLimitNs == 0 {
 			return Outcome, "has no time limit"
 		}
-	case budget > 0 && n <= budget && !s.blamesHostForOtherRole(role):
+	case budget > 0 && n <= budget && !s.blamesHostForOtherRole(role) && !s.sharesRestarts(role):
 		return Restarts, fmt.Sprintf("has given up after %d failures of %s, with %d restarts", n, role.Name, budget)
 	case n == 0 && !u.pool.jobLostHost(s.Job, runs, life):
 		return Outcome, "has failed, but neither its programs nor its hosts have"

@@ -38,11 +38,6 @@ func (o *owners) configure(ctx context.Context) {
 		if err != nil {
 			continue
 		}
-		if done.IsZero() {
-			o.mu.Lock()
-			o.version2 = time.Now()
-			o.mu.Unlock()
-		}
 		done = began
 	}
 }

@@ -99,7 +99,7 @@ func (h *poolHistory) lostItsDevices(s sighting, view *musterv1.HostView, runs [
 		})
 		since := Span{run.From.Add(-h.lease), s.To}
 		if taken && (run.Signaled.IsZero() || run.Signaled.Sub(run.From) > leeway+h.stall) && !h.disturbed(since, run.Host, "") &&
-			len(h.asked(run.World, since, toRestart)) == 0 && !h.drainedUnderOldRules(run, since) {
+			len(h.asked(run.World, since, toRestart)) == 0 && !h.sharesGraceOfDrain(run, since) {
 			return run, true
 		}
 	}

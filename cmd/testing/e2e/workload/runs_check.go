@@ -47,14 +47,12 @@ func (h *poolHistory) checkOnce(earlier, run Run) {
 	}
 }
 
-// checkOvertaken checks that no run starts after a later incarnation has. Rules of version 1 do not
-// wait for a frozen agent whose lease is valid, so on other hosts that holds only after a lease.
+// checkOvertaken checks that no run starts after a later incarnation has.
 func (h *poolHistory) checkOvertaken(earlier, run Run) {
 	if !sameRank(earlier, run) || earlier.Incarnation <= run.Incarnation || h.record.restoredDuring(h.lifeUntil(run.World, run.From)) {
 		return
 	}
-	waits := !h.version2.IsZero() && h.version2.Before(h.jobs[run.World].created)
-	if waits || earlier.Host == run.Host || run.From.Sub(earlier.From) > h.lease {
+	if !h.wasNotAwaited(run, earlier) {
 		h.failRun(Fencing, run.From, run, earlier, "%v starts after %v", run, earlier)
 	}
 }
@@ -104,12 +102,6 @@ func (h *poolHistory) checkShared(earlier, run Run) {
 	}
 }
 
-// drainedUnderOldRules reports whether a host of the world may have been drained under rules of
-// version 1.
-func (h *poolHistory) drainedUnderOldRules(run Run, span Span) bool {
-	return (h.version2.IsZero() || h.version2.After(run.From)) && len(h.drains(h.placed[run.Generation], span)) > 0
-}
-
 // checkKill checks that a program is killed only by a fault of its host, or at the end of the
 // shortest grace period that a user has given it.
 func (h *poolHistory) checkKill(run Run) {
@@ -117,8 +109,8 @@ func (h *poolHistory) checkKill(run Run) {
 		return
 	}
 	grace, life := time.Duration(h.jobs[run.World].Timeouts.ProcTimeoutNs), h.lifeUntil(run.World, run.To)
-	if h.drainedUnderOldRules(run, life) {
-		return // under those rules, a stop of another world of the drain shortens the grace of all
+	if h.sharesGraceOfDrain(run, life) {
+		return
 	}
 	for _, c := range append(h.asked(run.World, life, toStop), h.drains(h.placed[run.Generation], life)...) {
 		if c.grace != 0 {

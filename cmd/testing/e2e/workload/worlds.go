@@ -33,7 +33,7 @@ type owners struct {
 	users []*owner
 	// imageDice leaves the other draws of a seed the same with and without images. mu guards it.
 	imageDice dice
-	// The watch of events goes on while the cluster settles.
+	// The watches of events and of the rules go on while the cluster settles.
 	stopWatching context.CancelFunc
 	watching     sync.WaitGroup
 }
@@ -46,7 +46,6 @@ type owner struct {
 	admin         *client.Client
 	// member has the credential of the team; nil until the owner has one.
 	member *client.Client
-	rules  uint32 // the version that the cluster was last known to follow
 }
 
 func newOwners(cfg *Config, events *watchers) *owners {
@@ -60,7 +59,8 @@ func newOwners(cfg *Config, events *watchers) *owners {
 
 func newPoolHistory(cfg *Config, events *watchers) *poolHistory {
 	return &poolHistory{
-		record: cfg.Record, events: events, hosts: cfg.Hosts, lease: cfg.Lease, stall: cfg.Stall, jobs: map[string]job{}, placed: map[uint64][]string{},
+		record: cfg.Record, events: events, hosts: cfg.Hosts, lease: cfg.Lease, stall: cfg.Stall, rules: &rulesHistory{},
+		jobs: map[string]job{}, placed: map[uint64][]string{},
 	}
 }
 
@@ -68,6 +68,7 @@ func (o *owners) act(ctx context.Context) {
 	var watch context.Context
 	watch, o.stopWatching = context.WithCancel(context.WithoutCancel(ctx))
 	o.watching.Go(func() { o.watchPlaces(watch) })
+	o.watching.Go(func() { o.watchRules(watch) })
 	var acting sync.WaitGroup
 	defer acting.Wait()
 	acting.Go(func() { o.configure(ctx) })
@@ -163,21 +164,19 @@ func (u *owner) prepare(small bool) (create func()) {
 	if u.joinTeam() {
 		creator, team = u.member, u.team
 	}
-	choosesHosts := !small && u.follows(hostChoiceRules)
+	rules := u.rules.known()
 	u.mu.Lock()
-	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, !u.version2.IsZero())
-	if choosesHosts {
+	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, rules)
+	if !small && rules >= hostChoiceRules {
 		u.hostChoice(j, u.cfg.Hosts)
-		j.Exec.WatchCollectives = len(u.jobs)%2 == 0 // the same rules have it
 	}
-	if u.rules >= requeueRules {
-		u.requeues(j)
-	}
-	if u.cfg.Images && u.rules >= imageRules {
+	j.Exec.WatchCollectives = !small && rules >= collectivesRules && len(u.jobs)%2 == 0
+	u.requeues(j, rules)
+	if u.cfg.Images && rules >= imageRules {
 		j.Exec.Image = u.imageDice.image()
 	}
-	if u.cfg.Starts && u.rules >= batchRules {
-		u.start(j)
+	if u.cfg.Starts {
+		u.start(j, rules)
 	}
 	u.jobs[j.World] = j
 	u.mu.Unlock()
@@ -187,18 +186,6 @@ func (u *owner) prepare(small bool) (create func()) {
 	return func() {
 		_ = submit(u, change{wish: toCreate, subject: j.World}, creator.Cluster().UpsertWorld, &musterv1.UpsertWorldRequest{Spec: j.WorldSpec})
 	}
-}
-
-// follows reports whether the cluster has reached a version of the rules. It queries the cluster
-// only until then, so that worlds are also created while there is no leader.
-func (u *owner) follows(rules uint32) bool {
-	if u.rules < rules {
-		ctx, cancel := patiently()
-		defer cancel()
-		found, _ := u.admin.Cluster().Status(ctx, &musterv1.StatusRequest{})
-		u.rules = found.GetState().GetMachineVersion()
-	}
-	return u.rules >= rules
 }
 
 // joinTeam reports whether the owner has the credential of its team. If not, it asks for one.

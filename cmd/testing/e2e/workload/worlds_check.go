@@ -34,8 +34,8 @@ func (h *poolHistory) checkWorlds(runs []Run) {
 // judge returns what is wrong with a view of a world; an empty text if nothing is.
 func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Check, text string) {
 	j, life, hosts := h.jobs[w.World], h.lifeUntil(w.World, s.To), h.placed[w.Generation]
-	failures := h.ownFailures(j, w.Generation, runs, s.To) + h.unstartedUnderVersion1(w, life)
-	if w.Restarts > failures && !h.blamedForItsHost(w, life) {
+	failures := h.ownFailures(j, w.Generation, runs, s.To) + h.chargesForUndoneStarts(w, s.To)
+	if w.Restarts > failures && !h.blamedForItsHost(w, s.To) {
 		return Restarts, fmt.Sprintf("has used %d restarts after %d failures of its programs", w.Restarts, failures)
 	}
 	if name := missingHost(j, w); name != "" {
@@ -96,7 +96,7 @@ func (h *poolHistory) judgeFailure(w *musterv1.WorldView, failures uint32, life 
 		if failures == 0 && !h.disturbed(life, h.placed[w.Generation]...) {
 			return Outcome, "has failed, but neither its programs nor its hosts have"
 		}
-	case h.blamedForItsHost(w, life):
+	case h.blamedForItsHost(w, life.To):
 	case failures <= j.Restart.MaxRestarts && (failures == 0 || len(j.Restart.GiveUpOn) == 0):
 		return Restarts, fmt.Sprintf("has given up after %d failures of its programs, with %d restarts", failures, j.Restart.MaxRestarts)
 	}
@@ -112,7 +112,7 @@ func (h *poolHistory) ownFailures(j job, generation uint64, runs []Run, by time.
 		case run.Generation != generation:
 		case !run.Troubled.IsZero() && !run.Troubled.After(by) && (run.End == Crashed || j.Hang.GetRestart()):
 			n++
-		case h.undoneUnderVersion1(run, by):
+		case h.chargedForUndoneStop(run, by):
 			n++
 		case run.End == Completed && !run.To.After(by) && j.FinishWithinNs != 0:
 			if j.restartsRanksAlone() {
@@ -122,46 +122,6 @@ func (h *poolHistory) ownFailures(j job, generation uint64, runs []Run, by time.
 		}
 	}
 	return n + uint32(len(finishing))
-}
-
-// endOfVersion1 returns when the rules moved, or by if they had not moved until then.
-func (h *poolHistory) endOfVersion1(by time.Time) time.Time {
-	if !h.version2.IsZero() && h.version2.Before(by) {
-		return h.version2
-	}
-	return by
-}
-
-// undoneUnderVersion1 reports whether a restore may have undone the stop of a run before the rules
-// moved. Those rules are released, so they still charge the program for it.
-func (h *poolHistory) undoneUnderVersion1(run Run, by time.Time) bool {
-	by = h.endOfVersion1(by)
-	return !run.Signaled.IsZero() && run.Signaled.Before(by) && h.record.restoredDuring(Span{run.Signaled, by})
-}
-
-// unstartedUnderVersion1 counts the same for runs that were stopped during their start. They had no
-// program, so only the causes of their world show them.
-func (h *poolHistory) unstartedUnderVersion1(w *musterv1.WorldView, life Span) (n uint32) {
-	life.To = h.endOfVersion1(life.To)
-	if !h.jobs[w.World].created.Before(life.To) || !h.record.restoredDuring(life) {
-		return 0
-	}
-	for _, cause := range append(slices.Clip(w.EarlierCauses), w.FirstCause) {
-		isCharged := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED
-		if isCharged && cause.GetExit().GetFailure() == "stopped before it was started" {
-			n++
-		}
-	}
-	return n
-}
-
-// blamedForItsHost reports whether a world may have met a full disk under rules of version 1. Those
-// take a start that has failed for a failure of the program.
-func (h *poolHistory) blamedForItsHost(w *musterv1.WorldView, life Span) bool {
-	life.To = h.endOfVersion1(life.To)
-	return h.jobs[w.World].created.Before(life.To) && slices.ContainsFunc(h.record.Outages(), func(o Outage) bool {
-		return o.Fault == DiskFull && slices.Contains(h.placed[w.Generation], o.Machine) && o.Overlaps(life)
-	})
 }
 
 // lastRun returns the run of a rank with the highest incarnation by some time, since a later

@@ -45,8 +45,9 @@ func (d dice) script(size uint32) Script {
 	return s
 }
 
-// job draws a world. Unless modern is true, rules of version 1 accept it.
-func (d dice) job(cfg *Config, name, team string, small, modern bool) job {
+// job draws a world that a version of the rules accepts.
+func (d dice) job(cfg *Config, name, team string, small bool, rules uint32) job {
+	modern := rules >= schedulerRules
 	size := drawOne[uint32](d, 1, 1, 2, 2, 3, 4, 6)
 	if small {
 		size = 1
@@ -73,7 +74,7 @@ func (d dice) job(cfg *Config, name, team string, small, modern bool) job {
 	if modern && !small && j.Restart.GetRanks() == musterv1.RestartPolicy_RANKS_ALL && d.percent(40) {
 		d.elastic(j)
 	}
-	if modern && cfg.Uploads && d.percent(30) {
+	if rules >= uploadRules && cfg.Uploads && d.percent(30) {
 		j.upload = drawOne(d, uploads()...)
 		j.Upload = &musterv1.Upload{Hash: j.upload.GetHash()}
 	}
@@ -151,10 +152,7 @@ func (d dice) resources(j job) {
 	}
 }
 
-// hostChoiceRules is the first version of the rules that has whole, named and avoided hosts.
-const hostChoiceRules = 4
-
-// hostChoice draws those settings.
+// hostChoice draws whole, named and avoided hosts.
 func (d dice) hostChoice(j job, hosts []Host) {
 	j.WholeHosts = d.percent(15)
 	one, other := drawOne(d, hosts...).Name, drawOne(d, hosts...).Name
@@ -169,29 +167,26 @@ func (d dice) hostChoice(j job, hosts []Host) {
 	}
 }
 
-// batchRules is the first version of the rules that has batch jobs.
-const batchRules = 4
-
 // start may make a world a batch job, or give it standby. A batch job has one rank, since the
 // checks do not know placeholders.
-func (d dice) start(j job) {
+func (d dice) start(j job, rules uint32) {
 	endsAsOne := !j.restartsRanksAlone() && j.OnFailure != musterv1.FailurePolicy_FAILURE_POLICY_KEEP
 	mayBeBatch := j.Elastic == nil && j.size() == 1 && endsAsOne && j.Exec.DevicesPerProc == 0
-	if mayBeBatch && d.percent(60) {
+	if rules >= batchRules && mayBeBatch && d.percent(60) {
 		j.Exec.Steps = true
 		j.ProcsPerHost = 1
 		return
 	}
-	j.Exec.Standby = j.Restart != nil && d.percent(40)
+	j.Exec.Standby = rules >= standbyRules && j.Restart != nil && d.percent(40)
 }
 
 // requeues may let a world queue again on request, or at its time limit.
-func (d dice) requeues(j job) {
+func (d dice) requeues(j job, rules uint32) {
 	if j.Restart.GetRanks() != musterv1.RestartPolicy_RANKS_ALL {
 		return
 	}
-	j.Requeue = d.percent(50)
-	if j.TimeLimitNs != 0 {
+	j.Requeue = rules >= requeueRules && d.percent(50)
+	if rules >= requeueAtLimitRules && j.TimeLimitNs != 0 {
 		j.RequeueAtLimit = d.between(0, 2)
 	}
 }

@@ -16,6 +16,7 @@ type poolHistory struct {
 	hosts  []Host
 	lease  time.Duration
 	stall  time.Duration
+	rules  *rulesHistory
 
 	mu        sync.Mutex
 	jobs      map[string]job // by name
@@ -23,8 +24,6 @@ type poolHistory struct {
 	sightings []sighting
 	// placed has the hosts that each generation is known to have had.
 	placed map[uint64][]string
-	// version2 is when the cluster was first known to follow rules of version 2; zero before.
-	version2 time.Time
 }
 
 // job is a world with a program, as its owner has asked for it.
