@@ -61,3 +61,30 @@ func TestWithCapacity(t *testing.T) {
 	require.Less(t, pooled.GetMemoryBytes(), bytes)
 	require.Greater(t, pooled.GetMemoryBytes(), bytes/2)
 }
+
+func TestRAMOf(t *testing.T) {
+	t.Parallel()
+	const gpu = "proc/driver/nvidia/gpus/0009:01:00.0/numa_status"
+	for name, c := range map[string]struct {
+		files   map[string]string
+		wantKiB uint64
+	}{
+		"CXL memory":           {nil, 576},
+		"GPU memory":           {map[string]string{gpu: "Node:      8\nStatus:    online\n"}, 480},
+		"a GPU without a node": {map[string]string{gpu: "Node:      -1\n"}, 576},
+		"a share under lxcfs":  {map[string]string{gpu: "Node: 8\n", "proc/meminfo": "MemTotal: 64 kB\n"}, 64},
+		"unreadable nodes":     {map[string]string{gpu: "Node: 8\n", nodesDir + "/node0/meminfo": ""}, 576},
+	} {
+		root := fstest.MapFS{
+			"proc/meminfo":              {Data: []byte("MemTotal:   576 kB\n")},
+			nodesDir + "/online":        {Data: []byte("0,8\n")},
+			nodesDir + "/node0/cpulist": {Data: []byte("0-71\n")},
+			nodesDir + "/node0/meminfo": {Data: []byte("Node 0 MemTotal:   480 kB\n")},
+			nodesDir + "/node8/meminfo": {Data: []byte("Node 8 MemTotal:    96 kB\n")},
+		}
+		for file, text := range c.files {
+			root[file] = &fstest.MapFile{Data: []byte(text)}
+		}
+		require.Equal(t, c.wantKiB<<10, ramOf(root), name)
+	}
+}
