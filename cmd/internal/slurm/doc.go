@@ -11,6 +11,7 @@
 //	pool.go          the number of nodes and the labels that a job gets in a pool
 //	labels.go        the labels that --partition, --constraint and a type of GPU select
 //	binding.go       which GPUs each task sees
+//	binding_cpus.go  which values of --cpu-bind have an effect
 //	pyxis.go         the options --container-*
 //	values.go        the values of other options
 //	times.go         time limits

@@ -161,14 +161,14 @@ func (settings Settings) Value(name string) string {
 	return s.Value
 }
 
-// Check refuses the first unsupported option. note lists the OfSite options, if any are given.
+// Check refuses the first unsupported option. note lists the given options that are ignored.
 func (settings Settings) Check() (note string, err error) {
 	var ofSite []string
 	for _, s := range settings.inEffect() {
 		switch {
 		case s.Use == Unsupported:
 			return "", s.Errorf("Muster does not support this option; %s", s.Instead)
-		case s.Use == OfSite:
+		case s.Use == OfSite, s.isIgnoredCPUBinding():
 			ofSite = append(ofSite, "--"+s.Name)
 		}
 	}

@@ -107,11 +107,9 @@ func (p *plan) inheritCPUsPerGPU(given slurm.Settings, room slurm.Share) {
 	}
 }
 
-// readCPUBinding decides whether tasks get CPUs of their own. Maps and masks of CPUs are ignored.
+// readCPUBinding decides whether tasks get CPUs of their own. Settings.Check notes ignored values.
 func (p *plan) readCPUBinding(given slurm.Settings) {
-	value := strings.ToLower(given.Value("cpu-bind"))
-	saysNone := func(word string) bool { return word == "none" || word == "no" }
-	p.bindsCPUs = !p.size.Overcommit && !slices.ContainsFunc(strings.Split(value, ","), saysNone)
+	p.bindsCPUs = !p.size.Overcommit && !slurm.DisablesCPUBinding(given.Value("cpu-bind"))
 }
 
 // findCandidates decides which nodes the step must have, and from which others the head may choose.
