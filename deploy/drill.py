@@ -57,6 +57,8 @@ QUEUE_SECONDS = 30
 # For this long, a host may still report that a new rank is unwatched, or has no parked process.
 REPORT_SECONDS = 30
 HOSTS_AT_ONCE = 16
+# The fabric state of a GPU that has registered, and the beginnings of those of a GPU that need not.
+FABRIC_READY, NO_FABRIC = "Completed, Success", ("N/A", "Not Supported")
 
 
 # The rank
@@ -104,13 +106,29 @@ def open_nodes() -> list[str]:
     return sorted(opened)
 
 
-def driver_topology() -> str:
-    """Return the matrix of `nvidia-smi topo -m` without its legend, or "" if there is none."""
+def nvidia_smi(*args: str) -> str:
+    """Return the output of nvidia-smi, or "" if it is missing or fails."""
     try:
-        done = subprocess.run(["nvidia-smi", "topo", "-m"], capture_output=True, text=True, errors="replace", timeout=30, check=True)
+        return subprocess.run(["nvidia-smi", *args], capture_output=True, text=True, errors="replace", timeout=30, check=True).stdout
     except (OSError, subprocess.SubprocessError):
         return ""
-    return re.sub(r"\x1b\[[0-9;]*m", "", done.stdout).partition("Legend:")[0].rstrip()
+
+
+def driver_topology() -> str:
+    """Return the matrix of `nvidia-smi topo -m` without its legend, or "" if there is none."""
+    return re.sub(r"\x1b\[[0-9;]*m", "", nvidia_smi("topo", "-m")).partition("Legend:")[0].rstrip()
+
+
+def fabric_states() -> list[str]:
+    """Return the distinct fabric states of the GPUs, such as "Completed, Success". An older driver refuses the query."""
+    rows = nvidia_smi("--query-gpu=fabric.state,fabric.status", "--format=csv,noheader").splitlines()
+    return sorted({re.sub(r"[][]", "", row).strip() for row in rows if row.strip()})
+
+
+def forced_mitigations() -> list[str]:
+    """Return the Spectre mitigations that are forced on this process, but not on the whole machine."""
+    with open("/proc/self/status", errors="replace") as status:
+        return [" ".join(line.split()) for line in status if line.startswith("Speculation") and "force" in line.split()]
 
 
 def tell_versions() -> None:
@@ -197,7 +215,9 @@ def be_rank(task: str, backend: str, *extras: str) -> None:
             tell("nodes", open_nodes())
         if task != "open":
             train(task, backend)
-        if "topology" in extras and os.environ["RANK"] == "0":
+        if "machine" in extras and os.environ["RANK"] == "0":  # before the GPU opens, which fails without its fabric
+            tell("fabric", fabric_states())
+            tell("mitigations", forced_mitigations())
             tell("topology", driver_topology())
         if "address" in extras:
             tell("address", open_gpu(backend))
@@ -368,6 +388,24 @@ class Job:
 
 
 @dataclass
+class Machine:
+    """Has what the ranks on one host have told about it."""
+
+    topology: str = ""
+    fabric: set[str] = field(default_factory=set)
+    mitigations: set[str] = field(default_factory=set)
+
+    def learn_from(self, job: Job) -> None:
+        """Add to what is known, since a job behind a fence sees only its own GPUs."""
+        self.topology = job.told("topology").get(0, self.topology)
+        self.fabric.update(job.told("fabric").get(0, []))
+        self.mitigations.update(job.told("mitigations").get(0, []))
+
+    def unready_fabric(self) -> list[str]:
+        return sorted(state for state in self.fabric if state != FABRIC_READY and not state.startswith(NO_FABRIC))
+
+
+@dataclass
 class Pool:
     """Runs jobs with one PyTorch: that of the hosts, or that of the image."""
 
@@ -376,8 +414,8 @@ class Pool:
     in_image: bool
     # NCCL's transports between some hosts without the image. Both pools share this.
     plain_transports: dict[str, list[str]]
-    # What driver_topology has returned, by host.
-    driver_topologies: dict[str, str] = field(default_factory=dict)
+    # By host. Only check_gpus fills this in.
+    machines: dict[str, Machine] = field(default_factory=dict)
 
     def free(self, least: int = 1) -> dict[str, int]:
         """Return the number of free GPUs of each host that has enough now."""
@@ -481,10 +519,15 @@ def compare_addresses(job: Job) -> None:
 
 
 def check_gpus(pool: Pool, host: str, count: int) -> str:
-    with neighbours(pool, host, count, "address topology") as jobs:
+    with neighbours(pool, host, count, "address machine") as jobs:
         for job in jobs:
-            compare_addresses(job)
-            pool.driver_topologies[host] = job.told("topology").get(0, "")
+            try:
+                compare_addresses(job)
+            finally:  # the facts may explain the failure
+                if job.told("mitigations"):
+                    pool.machines.setdefault(host, Machine()).learn_from(job)
+    if unready := pool.machines[host].unready_fabric():
+        raise Failed(f"the fabric is not ready: {'; '.join(unready)}")
     return f"{count} of {count} ranks opened the given GPU"
 
 
@@ -593,7 +636,7 @@ class Check:
 CHECKS = {
     "gpus": Check(
         lambda pool: pool.on_each_host(1, check_gpus),
-        "see that nvidia-smi works there, and start the agent with CUDA_DEVICE_ORDER=PCI_BUS_ID",
+        "see that nvidia-smi works there and that any fabric is ready, and start the agent with CUDA_DEVICE_ORDER=PCI_BUS_ID",
     ),
     "fence": Check(
         lambda pool: pool.on_each_host(1, check_fence),
@@ -671,7 +714,7 @@ def describe_pool(hosts: list[Any], archive: Archive) -> None:
     archive.append("hosts.json", described)
 
 
-def describe_topologies(hosts: list[Any], of_driver: dict[str, str]) -> Iterator[str]:
+def describe_topologies(hosts: list[Any], machines: dict[str, Machine]) -> Iterator[str]:
     """Yield the lines that show Muster's view of the GPUs above that of the driver. Equal hosts share them."""
     names_by_text: dict[str, list[str]] = {}
     for host in hosts:
@@ -680,13 +723,48 @@ def describe_topologies(hosts: list[Any], of_driver: dict[str, str]) -> Iterator
             if where := state["gpu"].get("locality"):
                 socket, node = where.get("socket", "unknown"), where.get("numaNode", "unknown")
                 lines.append(f"GPU {state['gpu']['device']}: socket {socket}, NUMA node {node}, PCIe buses {where['pciePath']}")
-        matrix = of_driver.get(host["name"], "")
+        matrix = machines.get(host["name"], Machine()).topology
         if lines or matrix:
             lines = lines or ["Muster has read no positions, so jobs get the first free GPUs."]
             lines += ["nvidia-smi topo -m:", *matrix.expandtabs().splitlines()] if matrix else []
             names_by_text.setdefault("\n".join("  " + line for line in lines), []).append(host["name"])
     for text, names in names_by_text.items():
         yield f"Topology of {', '.join(names)}:\n{text}"
+
+
+def describe_fabric(machine: Machine) -> str:
+    if unready := machine.unready_fabric():
+        return f"not ready ({'; '.join(unready)}), so CUDA cannot start; see `systemctl status nvidia-fabricmanager`"
+    if FABRIC_READY in machine.fabric:
+        return f"ready ({FABRIC_READY})"
+    return "none (N/A)" if machine.fabric else "not reported by the driver"
+
+
+def describe_mitigations(machine: Machine) -> str:
+    if not machine.mitigations:
+        return "none"
+    return (
+        f"{', '.join(sorted(machine.mitigations))}. They can slow Python down. Linux before 5.16 forces them under the seccomp filters"
+        " of the systemd unit, unless it boots with spec_store_bypass_disable=prctl spectre_v2_user=prctl"
+    )
+
+
+def describe_machines(machines: dict[str, Machine]) -> Iterator[str]:
+    """Yield the lines about fabrics and mitigations. Equal hosts share them."""
+    for title, describe in ("Fabric of", describe_fabric), ("Mitigations forced on the jobs of", describe_mitigations):
+        names_by_text: dict[str, list[str]] = {}
+        for name in sorted(machines):
+            names_by_text.setdefault(describe(machines[name]), []).append(name)
+        for text, names in names_by_text.items():
+            yield f"{title} {', '.join(names)}: {text}"
+
+
+def describe_closed(hosts: list[Any]) -> Iterator[str]:
+    """Yield why hosts give out none of their GPUs, as while a fabric is not ready. No rank can tell that."""
+    for host in hosts:
+        reasons = [host["unwell"], *(state["whyOut"] for state in host["gpus"] if state["closesHost"])]
+        if host["spec"]["devices"] and any(reasons):
+            yield f"The GPUs of {host['name']} are closed: {next(filter(None, reasons))}"
 
 
 def run_checks(options: argparse.Namespace, hosts: list[Any], archive: Archive) -> bool:
@@ -714,8 +792,9 @@ def run_checks(options: argparse.Namespace, hosts: list[Any], archive: Archive) 
             title = f"{name} (image)" if pool.in_image else name
             say(f"{word:4}  {title:21}  {text}")
             words.append(word)
-    for topology in describe_topologies(hosts, pools[0].driver_topologies):
-        say(topology)
+    machines = pools[0].machines
+    for report in *describe_closed(hosts), *describe_machines(machines), *describe_topologies(hosts, machines):
+        say(report)
     say(f"{words.count('ok')} passed, {words.count('FAIL')} failed, {words.count('skip')} skipped.")
     return "ok" in words and "FAIL" not in words
 

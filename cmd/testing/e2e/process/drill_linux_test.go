@@ -173,3 +173,39 @@ func TestDrill_WithPyTorch(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) { p.drill(t, "--only "+c.check+c.flags, 1, "FAIL +"+c.check+" .*"+c.text) })
 	}
 }
+
+// answersFabric returns commands with which nvidia-smi answers the drill's query, but not the agent's.
+func answersFabric(command string) string {
+	return `[ "$1" != --query-gpu=fabric.state,fabric.status ] || { ` + command + `; exit; }`
+}
+
+func TestDrill_ReportsTheFabric(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	p := newDrillPool(t)
+	p.host(t, "ready", 1, "--cgroups=off").Before(answersFabric("echo Completed, Success"))
+	p.host(t, "pcie", 1, "--cgroups=off").Before(answersFabric("echo '[N/A], [N/A]'"))
+	p.host(t, "old", 1, "--cgroups=off").Before(answersFabric(`echo 'Field "fabric.state" is not a valid field to query.'; false`))
+	p.host(t, "late", 1, "--cgroups=off").Before(answersFabric("echo Completed, Success; echo In Progress, N/A"))
+	p.drill(t, withoutTorch+"--only gpus", 1,
+		`FAIL +gpus +late: the fabric is not ready: In Progress, N/A\. Remedy`,
+		`Fabric of late: not ready \(In Progress, N/A\).*nvidia-fabricmanager`,
+		`Fabric of old: not reported`, `Fabric of pcie: none`, `Fabric of ready: ready`)
+}
+
+func TestDrill_ReportsForcedMitigations(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	// Linux before 5.16 does this to each process with a seccomp filter. The numbers mean
+	// PR_SET_SPECULATION_CTRL, PR_SPEC_STORE_BYPASS and PR_SPEC_FORCE_DISABLE.
+	forced := []string{need.DebianPython, "-c",
+		"import ctypes, os, sys; ctypes.CDLL(None).prctl(53, 0, 8, 0, 0); os.execvp(sys.argv[1], sys.argv[1:])"}
+	const remedy = "install python3, and use a CPU and a kernel that mitigate Speculative Store Bypass only on request"
+	need.Command(t, remedy, append([]string{"sh", "-c",
+		`! grep -q '^Spec.* force ' /proc/self/status && "$@" grep -q 'thread force mitigated' /proc/self/status`, "sh"}, forced...)...)
+	p := newDrillPool(t)
+	p.host(t, "free", 1, "--cgroups=off")
+	p.host(t, "slowed", 1, "--cgroups=off", forced...)
+	p.drill(t, withoutTorch+"--only gpus", 0, "Mitigations forced on the jobs of free: none$",
+		"Mitigations forced on the jobs of slowed: Speculation_Store_Bypass: thread force mitigated.*spec_store_bypass_disable=prctl")
+}
