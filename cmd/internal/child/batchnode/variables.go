@@ -41,6 +41,11 @@ var (
 		"SLURM_*", "SLURMD_NODENAME", "MUSTER_*", "PATH", "HOME", "USER", "LOGNAME", "HOSTNAME", "TMPDIR",
 		"CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER",
 	}
+	// hostDefaults lists the variables that the agent sets where libraries would guess wrongly about
+	// the machine. Every task needs them too, but the script, a visitor or an image may change them.
+	hostDefaults = environ.List{
+		"GLOO_SOCKET_IFNAME", "TP_SOCKET_IFNAME", "OMPI_MCA_hwloc_base_binding_policy", "PRTE_MCA_hwloc_default_binding_policy",
+	}
 )
 
 // variables is an environment.
@@ -231,7 +236,7 @@ if [ -z "$BASH_ENV" ]; then unset BASH_ENV; elif [ -r "$BASH_ENV" ]; then . "$BA
 
 // changes turn the variables of a node into those of a task.
 type changes struct {
-	// Clean first drops all variables that are not essential.
+	// Clean first drops all variables that are neither essential nor hostDefaults.
 	Clean      bool
 	Set, Unset keeper.Strings
 	// Export is the value of --export, which tells typed variables from inherited ones.
@@ -245,7 +250,7 @@ func changesFor(own, ofNode variables, export slurm.Export) changes {
 	maps.DeleteFunc(set, func(name, value string) bool {
 		base, isOfNode := ofNode[name]
 		isUnchanged := isOfNode && base == value
-		isWithheld := c.Clean && !ofSlurm.Has(name)
+		isWithheld := c.Clean && !ofSlurm.Has(name) && !hostDefaults.Has(name)
 		return isUnchanged || isWithheld
 	})
 	maps.Copy(set, export.Named)
@@ -263,7 +268,7 @@ func (p *part) taskVariables(local int) variables {
 	ofNode := variablesOf(p.node.hostEnv)
 	env := maps.Clone(ofNode)
 	if p.Env.Clean {
-		env = env.only(essential)
+		env = env.only(slices.Concat(essential, hostDefaults))
 	}
 	if p.Container == nil { // the job's image comes first, so that the script's changes override it
 		p.node.addImageOfJob(env)

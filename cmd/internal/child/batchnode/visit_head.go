@@ -86,7 +86,7 @@ func (h *head) variablesOfVisitor(brought variables) variables {
 	commands, _, _ := strings.Cut(env["PATH"], ":")
 	delete(env, "ENVIRONMENT") // BATCH tells a profile that nobody types
 	for _, name := range h.cfg.Submitted {
-		if !essential.Has(name) {
+		if !essential.Has(name) && !hostDefaults.Has(name) {
 			delete(env, name)
 		}
 	}

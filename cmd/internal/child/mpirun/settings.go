@@ -52,7 +52,11 @@ func Variables(muster, hostFile string) (required, defaults map[string]string) {
 		"OMPI_MCA_ras": batchSystems, "PRTE_MCA_ras": batchSystems,
 		"OMPI_MCA_plm": batchSystems, "PRTE_MCA_plm": batchSystems,
 	}
-	// Each mpirun would bind its processes to the first cores of a host, which worlds share.
-	defaults = map[string]string{"OMPI_MCA_hwloc_base_binding_policy": "none", "PRTE_MCA_hwloc_default_binding_policy": "none"}
-	return required, defaults
+	return required, NoBinding()
+}
+
+// NoBinding returns the variables with which the processes of mpirun keep the CPUs of their parent.
+// Otherwise each mpirun binds them to the first cores of a host, which worlds share.
+func NoBinding() map[string]string {
+	return map[string]string{"OMPI_MCA_hwloc_base_binding_policy": "none", "PRTE_MCA_hwloc_default_binding_policy": "none"}
 }

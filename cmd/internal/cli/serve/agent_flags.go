@@ -50,7 +50,7 @@ const (
 // config returns the part of an agent's configuration that these flags determine. If host is
 // empty, the host takes the name of the machine.
 func (f *agentFlags) config(loggerName, host string, servers []string, log io.Writer) (cfg agent.Config, err error) {
-	cfg = agent.Config{Name: host, Grace: f.grace, FollowName: host == "", FollowAddress: f.advertise == ""}
+	cfg = agent.Config{Name: host, Grace: f.grace, FollowName: host == "", FollowAddress: f.advertise == "", GuidesGloo: true}
 	cfg.Surplus = hardware.FindSurplusVariables(f.oneGPUList) // GPU variables to withhold from ranks
 	if f.grace < 0 {
 		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)

@@ -53,6 +53,7 @@ type Agent struct {
 	users      users
 	checks     checks
 	standbys   standbys
+	gloo       glooChoice
 	commands   sync.Map                      // the *command of each *client.Command that has started
 	prefetches sync.Map                      // the *musterv1.SpawnOrder of each call of Prefetch, by machine.Generation
 	member     atomic.Pointer[client.Member] // nil before the join

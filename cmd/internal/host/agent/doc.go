@@ -43,7 +43,7 @@
 //
 // The host:
 //
-//	features.go, address.go    its offer to the cluster, and its address
+//	features.go, address*.go   its offer to the cluster, its address, and its interface for Gloo
 //	contact.go                 the log entries about a cluster that is silent or refuses it
 //	fitness.go                 sets the host aside while it cannot start ranks
 //	prepare.go                 keeps keepers and directories ready

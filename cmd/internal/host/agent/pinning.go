@@ -15,6 +15,9 @@ import (
 // The agent pins only if it enforces quotas, and if the CPUs that it offers are really its own.
 // A host that offers more is overcommitted on purpose. An agent under a quota, as in a container,
 // shares its CPUs with others whose locks it may not see.
+//
+// Nor does it pin if its cores differ in speed. Some rank would be confined to the slow ones, even
+// while fast ones are idle, and would delay all its peers. The kernel's scheduler avoids that.
 
 const milliPerCPU = 1000
 
@@ -30,7 +33,18 @@ func (a *Agent) openCores() {
 		a.log.Info("ranks are not pinned to CPUs, since this host offers more than it has to itself", "cpus", own.String())
 		return
 	}
-	a.cores = cores.NewPool(cores.Sysfs("/sys").Describe(own))
+	sysfs := cores.Sysfs("/sys")
+	if sysfs.DifferInSpeed(own) {
+		a.log.Info("ranks are not pinned to CPUs, since this host has both fast and slow cores", "cpus", own.String())
+		return
+	}
+	a.cores = cores.NewPool(sysfs.Describe(own))
+}
+
+// choosesCPUsFor reports whether it is up to this host on which CPUs a rank runs. That includes a rank
+// which it leaves unpinned, since the first cores may then be slow, or belong to a pinned rank.
+func (a *Agent) choosesCPUsFor(order *musterv1.SpawnOrder) bool {
+	return a.groups != nil && a.cfg.Confinement.PinCPUs && limitsOf(order).MilliCPUs > 0
 }
 
 // takeCPUs chooses the CPUs of a rank. The agent holds them until releaseCPUs.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -11,6 +12,7 @@ import (
 
 	"muster/cmd/internal/child/container"
 	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/mpirun"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
@@ -48,6 +50,7 @@ var startStages = []func(*rankStart) error{
 	(*rankStart).setCommand,
 	(*rankStart).enterUpload,
 	(*rankStart).setVariables,
+	(*rankStart).addHostDefaults,
 	(*rankStart).enterContainer,
 	(*rankStart).copyScript,
 	(*rankStart).hookCollectives,
@@ -218,6 +221,22 @@ func (s *rankStart) setVariables() error {
 	env = a.uploads.WithVariable(env, order, s.user)
 	env = rankenv.Delete(env, a.cfg.Surplus.Of(order)...)
 	s.spec.Env = a.gpus.Give(env, order.GetDevices()) // names GPUs by UUID if a failed GPU has shifted their numbers
+	return nil
+}
+
+// addHostDefaults adds the variables that keep libraries from guessing wrongly about this machine.
+// A batch node has their names too, in hostDefaults.
+func (s *rankStart) addHostDefaults() error {
+	defaults := map[string]string{}
+	if name := s.agent.glooInterface(); name != "" {
+		for _, variable := range interfaceVariables {
+			defaults[variable] = name
+		}
+	}
+	if s.agent.choosesCPUsFor(s.order) {
+		maps.Copy(defaults, mpirun.NoBinding())
+	}
+	s.spec.Env = rankenv.WithDefaults(s.spec.Env, defaults, s.container)
 	return nil
 }
 

@@ -66,12 +66,7 @@ func BuildIn(inside *container.Info, agentEnv, servers []string, order *musterv1
 	describeToJAX(chosen, order)
 	addChosen(env, chosen, inherited[environ.ChosenVariable])
 	delete(env, errorFileVariable) // most programs would prefer this value to the keeper's
-	out := make([]string, 0, len(env))
-	for name, value := range env {
-		out = append(out, name+"="+value)
-	}
-	slices.Sort(out)
-	return out
+	return sortedList(env)
 }
 
 // Certificates returns container.Certificates for the variables that a rank inherits.
@@ -115,6 +110,43 @@ func addChosen(env, chosen map[string]string, outer string) {
 	}
 	slices.Sort(sums)
 	env[environ.ChosenVariable] = strings.Join(slices.Compact(sums), ",")
+}
+
+// WithDefaults adds to a result of Build the defaults that neither env nor the world's image sets.
+// image may be nil. It counts apart from env, since a batch node merges its variables only later.
+func WithDefaults(env []string, defaults map[string]string, image *container.Info) []string {
+	if len(defaults) == 0 {
+		return env
+	}
+	merged := byName(env)
+	var ofImage map[string]string
+	if image != nil {
+		ofImage = byName(image.Env)
+	}
+	chosen := maps.Clone(defaults)
+	maps.DeleteFunc(chosen, func(name, _ string) bool { return isSet(merged, name) || isSet(ofImage, name) })
+	addChosen(merged, chosen, merged[environ.ChosenVariable])
+	return sortedList(merged)
+}
+
+// byName turns NAME=value entries into a map, in which later entries win.
+func byName(list []string) map[string]string {
+	env := make(map[string]string, len(list))
+	for _, v := range list {
+		if name, value, ok := strings.Cut(v, "="); ok {
+			env[name] = value
+		}
+	}
+	return env
+}
+
+func sortedList(env map[string]string) []string {
+	list := make([]string, 0, len(env))
+	for name, value := range env {
+		list = append(list, name+"="+value)
+	}
+	slices.Sort(list)
+	return list
 }
 
 // Overrides reports whether the ranks of a program get their own value of a variable, whatever the
@@ -170,13 +202,7 @@ func rankVariables(servers []string, order *musterv1.SpawnOrder, mark, progress 
 
 // submitted returns the variables that the submitter of a world had.
 func submitted(order *musterv1.SpawnOrder) map[string]string {
-	env := map[string]string{}
-	for v := range strings.SplitSeq(string(order.GetEnvironment().GetVariables()), "\x00") {
-		if name, value, ok := strings.Cut(v, "="); ok {
-			env[name] = value
-		}
-	}
-	return env
+	return byName(strings.Split(string(order.GetEnvironment().GetVariables()), "\x00"))
 }
 
 // PreemptedPath names the file that exists while the world of a program is to be preempted. It
