@@ -62,12 +62,15 @@ func newCage(t *testing.T) cage {
 }
 
 // start starts `muster ARGS` in the cage. In cgroup 2 a later agent must begin in the leaf.
-func (c cage) start(t *testing.T, args ...string) *Program {
+func (c cage) start(t *testing.T, args ...string) *Program { return c.startBehind(t, nil, args...) }
+
+// startBehind is start with a command, such as unshare, in front of muster.
+func (c cage) startBehind(t *testing.T, prefix []string, args ...string) *Program {
 	var script string
 	for _, dir := range c {
 		script += fmt.Sprintf("{ echo $$ >%s/muster-agent/cgroup.procs || echo $$ >%[1]s/cgroup.procs; } 2>/dev/null && ", dir)
 	}
-	return startBinary(t, "sh", "agent", append([]string{"-c", script + `exec "$@"`, "sh", Binary(t)}, args...)...)
+	return startBinary(t, "sh", "agent", slices.Concat([]string{"-c", script + `exec "$@"`, "sh"}, prefix, []string{Binary(t)}, args)...)
 }
 
 // groups returns the directories that agents have created for runs.
