@@ -17,13 +17,15 @@ import (
 //
 // A host whose name has a usable address is left alone, since that may be on a faster network.
 
-// interfaceVariables name the interface to Gloo, and to TensorPipe, which does the same for PyTorch's RPC.
+// interfaceVariables name the interface to Gloo, and to TensorPipe, which does the same for
+// PyTorch's RPC.
 var interfaceVariables = []string{"GLOO_SOCKET_IFNAME", "TP_SOCKET_IFNAME"}
 
 // nameLookupTimeout bounds how long a silent name server delays a start.
 const nameLookupTimeout = 2 * time.Second
 
-// glooChoice remembers the last result of glooInterface, so that a stable host queries no name server.
+// glooChoice remembers the last result of glooInterface, so that a stable host queries no name
+// server.
 type glooChoice struct {
 	mu        sync.Mutex
 	situation string // the host name, the interfaces and their addresses
@@ -74,15 +76,15 @@ func resolve(host string) (addresses []net.IP) {
 	return addresses
 }
 
-// isReachableAt reports whether other machines can reach Gloo, whichever address of the host name it
-// binds. local has the addresses of this machine.
+// isReachableAt reports whether other machines can reach Gloo, whichever address of the host name
+// it binds. local has the addresses of this machine.
 func isReachableAt(ofName []net.IP, local []net.Addr) bool {
 	isPrivateToMachine := func(ip net.IP) bool { return !ip.IsGlobalUnicast() }
 	return !slices.ContainsFunc(ofName, isPrivateToMachine) && hasAny(local, ofName)
 }
 
-// interfaceWith returns the interface that has one of some addresses; empty if there is none. It skips
-// loopback, since Gloo binds the first address of an interface.
+// interfaceWith returns the interface that has one of some addresses; empty if there is none. It
+// skips loopback, since Gloo binds the first address of an interface.
 func interfaceWith(wanted []net.IP, interfaces []net.Interface) string {
 	for _, candidate := range interfaces {
 		addresses, _ := candidate.Addrs()

@@ -70,8 +70,8 @@ type Config struct {
 	Advertise string
 	// FollowAddress replaces Advertise when the address of the machine changes.
 	FollowAddress bool
-	// GuidesGloo tells ranks their network interface if the host name is of no use. A simulation leaves
-	// it off, since the lookups bypass the machine.Machine.
+	// GuidesGloo tells ranks their network interface if the host name is of no use. A simulation
+	// leaves it off, since the lookups bypass the machine.Machine.
 	GuidesGloo bool
 	// FollowName means that Name is only a default, which yields to the name in the credential.
 	FollowName bool

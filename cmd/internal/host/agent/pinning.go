@@ -41,8 +41,9 @@ func (a *Agent) openCores() {
 	a.cores = cores.NewPool(sysfs.Describe(own))
 }
 
-// choosesCPUsFor reports whether it is up to this host on which CPUs a rank runs. That includes a rank
-// which it leaves unpinned, since the first cores may then be slow, or belong to a pinned rank.
+// choosesCPUsFor reports whether it is up to this host on which CPUs a rank runs. That includes a
+// rank which it leaves unpinned, since the first cores may then be slow, or belong to a pinned
+// rank.
 func (a *Agent) choosesCPUsFor(order *musterv1.SpawnOrder) bool {
 	return a.groups != nil && a.cfg.Confinement.PinCPUs && limitsOf(order).MilliCPUs > 0
 }

@@ -17,6 +17,6 @@
 // free only if both are. Nothing is stored, and the kernel releases the locks of a dead process.
 //
 //	topology.go  reads the cores, nodes and sockets of the machine, and the position of a GPU
-//	speeds.go    tells whether the cores differ in speed, in which case the agent does not pin
+//	speeds.go    reports whether the cores differ in speed, so that the agent must not pin
 //	pool.go      chooses CPUs, and locks them
 package cores

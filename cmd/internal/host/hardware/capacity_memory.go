@@ -10,12 +10,14 @@ import (
 
 // On machines such as the GH200 and the GB200, NVIDIA's driver adds the memory of each GPU to the
 // kernel as NUMA nodes without CPUs, and MemTotal includes them. For example, 480 GiB of RAM and a
-// GPU with 96 GiB give a MemTotal of 576 GiB. Other nodes without CPUs, such as CXL memory, are RAM.
+// GPU with 96 GiB give a MemTotal of 576 GiB. Other nodes without CPUs, such as CXL memory, are
+// RAM.
 
 const nodesDir = "sys/devices/system/node"
 
-// ramOf returns the bytes of RAM of a Linux machine; 0 if they are unknown. Unlike sysinfo(2) and the
-// nodes, proc/meminfo shows the share of a container under lxcfs, so the nodes can only lower it.
+// ramOf returns the bytes of RAM of a Linux machine; 0 if they are unknown. Unlike sysinfo(2) and
+// the nodes, proc/meminfo shows the share of a container under lxcfs, so the nodes can only lower
+// it.
 func ramOf(root fs.FS) uint64 {
 	var totalKiB, ramKiB uint64
 	_, _ = fmt.Sscanf(readText(root, "proc/meminfo"), "MemTotal: %d kB", &totalKiB)

@@ -174,7 +174,8 @@ func TestDrill_WithPyTorch(t *testing.T) {
 	}
 }
 
-// answersFabric returns commands with which nvidia-smi answers the drill's query, but not the agent's.
+// answersFabric returns commands with which nvidia-smi answers the drill's query, but not the
+// agent's.
 func answersFabric(command string) string {
 	return `[ "$1" != --query-gpu=fabric.state,fabric.status ] || { ` + command + `; exit; }`
 }

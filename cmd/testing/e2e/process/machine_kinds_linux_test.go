@@ -58,8 +58,8 @@ func TestHost_OffersNoGPUMemoryAsRAM(t *testing.T) {
 	require.Contains(t, c.must("hosts", "-o", "json"), fmt.Sprintf(`"memoryBytes": "%d"`, uint64(offeredMiB)<<20))
 }
 
-// pinningHost starts an agent that may pin, behind a prefix. Its test must not be parallel, since the
-// agents of other tests would take the CPUs of this machine.
+// pinningHost starts an agent that may pin, behind a prefix. Its test must not be parallel, since
+// the agents of other tests would take the CPUs of this machine.
 func (c cage) pinningHost(t *testing.T, p *batchPool, name string, prefix []string, flags ...string) *Program {
 	agent := c.startBehind(t, prefix, append([]string{
 		"host", "--servers", p.Addresses(), "--machine", name, "--state-dir", t.TempDir(), "--cgroups", "delegated",
