@@ -57,8 +57,9 @@ QUEUE_SECONDS = 30
 # For this long, a host may still report that a new rank is unwatched, or has no parked process.
 REPORT_SECONDS = 30
 HOSTS_AT_ONCE = 16
-# The fabric state of a GPU that has registered, and the beginnings of those of a GPU that need not.
-FABRIC_READY, NO_FABRIC = "Completed, Success", ("N/A", "Not Supported")
+FABRIC_READY = "Completed, Success"
+# The states of a GPU whose registration with the fabric is unfinished or has failed.
+FABRIC_UNREADY = re.compile("Not Started|In Progress|Completed, (?!Success|N/A|Not Supported)")
 
 
 # The rank
@@ -402,7 +403,7 @@ class Machine:
         self.mitigations.update(job.told("mitigations").get(0, []))
 
     def unready_fabric(self) -> list[str]:
-        return sorted(state for state in self.fabric if state != FABRIC_READY and not state.startswith(NO_FABRIC))
+        return sorted(filter(FABRIC_UNREADY.match, self.fabric))
 
 
 @dataclass
@@ -737,7 +738,7 @@ def describe_fabric(machine: Machine) -> str:
         return f"not ready ({'; '.join(unready)}), so CUDA cannot start; see `systemctl status nvidia-fabricmanager`"
     if FABRIC_READY in machine.fabric:
         return f"ready ({FABRIC_READY})"
-    return "none (N/A)" if machine.fabric else "not reported by the driver"
+    return f"none ({'; '.join(sorted(machine.fabric))})" if machine.fabric else "not reported by the driver"
 
 
 def describe_mitigations(machine: Machine) -> str:
@@ -762,9 +763,9 @@ def describe_machines(machines: dict[str, Machine]) -> Iterator[str]:
 def describe_closed(hosts: list[Any]) -> Iterator[str]:
     """Yield why hosts give out none of their GPUs, as while a fabric is not ready. No rank can tell that."""
     for host in hosts:
-        reasons = [host["unwell"], *(state["whyOut"] for state in host["gpus"] if state["closesHost"])]
-        if host["spec"]["devices"] and any(reasons):
-            yield f"The GPUs of {host['name']} are closed: {next(filter(None, reasons))}"
+        reasons = [state["whyOut"] for state in host["gpus"] if state["whyOut"]]
+        if reasons and len(reasons) >= len(host["spec"]["devices"]):
+            yield f"The GPUs of {host['name']} are closed: {'; '.join(dict.fromkeys(reasons))}"
 
 
 def run_checks(options: argparse.Namespace, hosts: list[Any], archive: Archive) -> bool:

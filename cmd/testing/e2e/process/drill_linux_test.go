@@ -188,7 +188,10 @@ func TestDrill_ReportsTheFabric(t *testing.T) {
 	p.host(t, "pcie", 1, "--cgroups=off").Before(answersFabric("echo '[N/A], [N/A]'"))
 	p.host(t, "old", 1, "--cgroups=off").Before(answersFabric(`echo 'Field "fabric.state" is not a valid field to query.'; false`))
 	p.host(t, "late", 1, "--cgroups=off").Before(answersFabric("echo Completed, Success; echo In Progress, N/A"))
+	p.host(t, "closed", 2, "--cgroups=off").Before("echo NVIDIA-SMI has failed; exit 9")
+	p.shows("finds no driver", "hosts", "closed")
 	p.drill(t, withoutTorch+"--only gpus", 1,
+		`The GPUs of closed are closed: [^\n]*finds no driver`,
 		`FAIL +gpus +late: the fabric is not ready: In Progress, N/A\. Remedy`,
 		`Fabric of late: not ready \(In Progress, N/A\).*nvidia-fabricmanager`,
 		`Fabric of old: not reported`, `Fabric of pcie: none`, `Fabric of ready: ready`)
