@@ -106,6 +106,7 @@ class GPU(Message):
     DRIVER_MISSING: b.int
     DRIVER_MISMATCHED: b.int
     DRIVER_NEEDS_REBOOT: b.int
+    DRIVER_FABRIC_NOT_READY: b.int
     device: b.str
     uuid: b.str
     pci_address: b.str
@@ -395,7 +396,8 @@ class Exit(Message):
     cancelled: b.bool
     by_caller: b.bool
     out_of_memory: b.bool
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ..., registry_failed: b.bool | None = ..., cancelled: b.bool | None = ..., by_caller: b.bool | None = ..., out_of_memory: b.bool | None = ...) -> None: ...
+    host_is_late: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ..., registry_failed: b.bool | None = ..., cancelled: b.bool | None = ..., by_caller: b.bool | None = ..., out_of_memory: b.bool | None = ..., host_is_late: b.bool | None = ...) -> None: ...
 
 class RankUsage(Message):
     memory_bytes: b.int
@@ -2246,7 +2248,8 @@ class HostRecord(Message):
     gpu_seq: b.int
     awaits_gpu_report: b.bool
     slow_jobs: t.MutableSequence[SlowJob]
-    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ..., awaits_gpu_report: b.bool | None = ..., slow_jobs: t.Iterable[SlowJob] | None = ...) -> None: ...
+    expected_gpus: b.int
+    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ..., awaits_gpu_report: b.bool | None = ..., slow_jobs: t.Iterable[SlowJob] | None = ..., expected_gpus: b.int | None = ...) -> None: ...
 
 class GPUState(Message):
     gpu: GPU
@@ -2331,7 +2334,8 @@ class HostView(Message):
     slow_jobs: b.int
     program_failures: b.int
     measured_memory_bytes: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ..., measured_memory_bytes: b.int | None = ...) -> None: ...
+    expected_gpus: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ..., measured_memory_bytes: b.int | None = ..., expected_gpus: b.int | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -2476,7 +2480,8 @@ class JoinRequest(Request[JoinResponse]):
     generation: b.int
     epoch: b.int
     rename: b.bool
-    def __init__(_self, *, world: b.str | None = ..., role: b.int | None = ..., rank: b.int | None = ..., host: HostSpec | None = ..., key: b.str | None = ..., machine: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., mode: b.int | None = ..., nonce: b.bytes | None = ..., issued: b.int | None = ..., resumes: b.bool | None = ..., take_over: b.bool | None = ..., holder_gone_ns: b.int | None = ..., generation: b.int | None = ..., epoch: b.int | None = ..., rename: b.bool | None = ...) -> None: ...
+    former_gpus: b.int
+    def __init__(_self, *, world: b.str | None = ..., role: b.int | None = ..., rank: b.int | None = ..., host: HostSpec | None = ..., key: b.str | None = ..., machine: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., mode: b.int | None = ..., nonce: b.bytes | None = ..., issued: b.int | None = ..., resumes: b.bool | None = ..., take_over: b.bool | None = ..., holder_gone_ns: b.int | None = ..., generation: b.int | None = ..., epoch: b.int | None = ..., rename: b.bool | None = ..., former_gpus: b.int | None = ...) -> None: ...
 
 class JoinResponse(Message):
     proc: ProcRef
@@ -2582,7 +2587,8 @@ class SpawnOrder(Message):
     error_file: b.str
     shares_error_file: b.bool
     time_left_ns: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ...) -> None: ...
+    accepts_late_host: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ..., accepts_late_host: b.bool | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

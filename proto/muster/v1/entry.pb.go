@@ -2110,7 +2110,9 @@ type Due struct {
 	// Numbers of the hosts whose planned drain begins.
 	Drains []uint32 `protobuf:"varint,352,rep,packed,name=drains,proto3" json:"drains,omitempty"`
 	// Generations of worlds whose WorldRecord.stop_deadline_ns has passed.
-	WorldStops    []uint64 `protobuf:"varint,620,rep,packed,name=world_stops,json=worldStops,proto3" json:"world_stops,omitempty"`
+	WorldStops []uint64 `protobuf:"varint,620,rep,packed,name=world_stops,json=worldStops,proto3" json:"world_stops,omitempty"`
+	// Generations of worlds that may try their LateHosts again.
+	LateHosts     []uint64 `protobuf:"varint,700,rep,packed,name=late_hosts,json=lateHosts,proto3" json:"late_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2267,6 +2269,13 @@ func (x *Due) GetDrains() []uint32 {
 func (x *Due) GetWorldStops() []uint64 {
 	if x != nil {
 		return x.WorldStops
+	}
+	return nil
+}
+
+func (x *Due) GetLateHosts() []uint64 {
+	if x != nil {
+		return x.LateHosts
 	}
 	return nil
 }
@@ -2838,7 +2847,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +
 	"\x06silent\x18\x03 \x01(\rR\x06silent\"2\n" +
 	"\x06Expire\x12(\n" +
-	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xbd\x04\n" +
+	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xdd\x04\n" +
 	"\x03Due\x12-\n" +
 	"\x06starts\x18\x01 \x03(\v2\x15.muster.v1.WorldSinceR\x06starts\x123\n" +
 	"\tevictions\x18\x02 \x03(\v2\x15.muster.v1.WorldSinceR\tevictions\x12\x14\n" +
@@ -2862,7 +2871,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x04idle\x18\xf3\x02 \x03(\x04R\x04idle\x12\x17\n" +
 	"\x06drains\x18\xe0\x02 \x03(\rR\x06drains\x12 \n" +
 	"\vworld_stops\x18\xec\x04 \x03(\x04R\n" +
-	"worldStops\"G\n" +
+	"worldStops\x12\x1e\n" +
+	"\n" +
+	"late_hosts\x18\xbc\x05 \x03(\x04R\tlateHosts\"G\n" +
 	"\n" +
 	"WorldSince\x12\x1e\n" +
 	"\n" +

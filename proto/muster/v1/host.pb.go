@@ -388,7 +388,9 @@ type HostRecord struct {
 	// Its agent may remember faults of GPUs that it has not reported yet. No rank starts on them.
 	AwaitsGpuReport bool `protobuf:"varint,420,opt,name=awaits_gpu_report,json=awaitsGpuReport,proto3" json:"awaits_gpu_report,omitempty"`
 	// The last jobs whose slow rank it ran, oldest first; at most 16.
-	SlowJobs      []*SlowJob `protobuf:"bytes,450,rep,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
+	SlowJobs []*SlowJob `protobuf:"bytes,450,rep,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
+	// Number of GPUs that it offered before it returned with fewer; 0 if none is missing.
+	ExpectedGpus  uint32 `protobuf:"varint,700,opt,name=expected_gpus,json=expectedGpus,proto3" json:"expected_gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -512,6 +514,13 @@ func (x *HostRecord) GetSlowJobs() []*SlowJob {
 		return x.SlowJobs
 	}
 	return nil
+}
+
+func (x *HostRecord) GetExpectedGpus() uint32 {
+	if x != nil {
+		return x.ExpectedGpus
+	}
+	return 0
 }
 
 // GPUState is what the cluster knows of a GPU. Views omit the boot, and the fields from failed_ns
@@ -1107,8 +1116,10 @@ type HostView struct {
 	ProgramFailures uint32 `protobuf:"varint,530,opt,name=program_failures,json=programFailures,proto3" json:"program_failures,omitempty"`
 	// Bytes of memory that its ranks really use. Only the leader has it, while the host is connected.
 	MeasuredMemoryBytes uint64 `protobuf:"varint,600,opt,name=measured_memory_bytes,json=measuredMemoryBytes,proto3" json:"measured_memory_bytes,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// As HostRecord.expected_gpus.
+	ExpectedGpus  uint32 `protobuf:"varint,700,opt,name=expected_gpus,json=expectedGpus,proto3" json:"expected_gpus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostView) Reset() {
@@ -1340,6 +1351,13 @@ func (x *HostView) GetProgramFailures() uint32 {
 func (x *HostView) GetMeasuredMemoryBytes() uint64 {
 	if x != nil {
 		return x.MeasuredMemoryBytes
+	}
+	return 0
+}
+
+func (x *HostView) GetExpectedGpus() uint32 {
+	if x != nil {
+		return x.ExpectedGpus
 	}
 	return 0
 }
@@ -1726,7 +1744,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\xf1\x03\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\x97\x04\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1744,7 +1762,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"gpu_stream\x18\xb8\x02 \x01(\x06R\tgpuStream\x12\x18\n" +
 	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\x12+\n" +
 	"\x11awaits_gpu_report\x18\xa4\x03 \x01(\bR\x0fawaitsGpuReport\x120\n" +
-	"\tslow_jobs\x18\xc2\x03 \x03(\v2\x12.muster.v1.SlowJobR\bslowJobs\"\xba\x03\n" +
+	"\tslow_jobs\x18\xc2\x03 \x03(\v2\x12.muster.v1.SlowJobR\bslowJobs\x12$\n" +
+	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\"\xba\x03\n" +
 	"\bGPUState\x12 \n" +
 	"\x03gpu\x18\x01 \x01(\v2\x0e.muster.v1.GPUR\x03gpu\x12%\n" +
 	"\x03out\x18\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03out\x12\x12\n" +
@@ -1794,7 +1813,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xbc\b\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xe2\b\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1829,7 +1848,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\x12\x1c\n" +
 	"\tslow_jobs\x18\xc2\x03 \x01(\rR\bslowJobs\x12*\n" +
 	"\x10program_failures\x18\x92\x04 \x01(\rR\x0fprogramFailures\x123\n" +
-	"\x15measured_memory_bytes\x18\xd8\x04 \x01(\x04R\x13measuredMemoryBytes\"\x89\x01\n" +
+	"\x15measured_memory_bytes\x18\xd8\x04 \x01(\x04R\x13measuredMemoryBytes\x12$\n" +
+	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +

@@ -141,7 +141,10 @@ type JoinRequest struct {
 	Epoch uint64 `protobuf:"varint,17,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Hosts only, with `resumes`: if a host with another name has this key, the caller is its agent
 	// on the same machine. That host takes the new name, and keeps its ranks.
-	Rename        bool `protobuf:"varint,225,opt,name=rename,proto3" json:"rename,omitempty"`
+	Rename bool `protobuf:"varint,225,opt,name=rename,proto3" json:"rename,omitempty"`
+	// Hosts only: the number of GPUs that the previous agent of the machine offered, if that is more
+	// than `host` has; at most 1,024. SDKs leave it out under older rules.
+	FormerGpus    uint32 `protobuf:"varint,700,opt,name=former_gpus,json=formerGpus,proto3" json:"former_gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,6 +303,13 @@ func (x *JoinRequest) GetRename() bool {
 		return x.Rename
 	}
 	return false
+}
+
+func (x *JoinRequest) GetFormerGpus() uint32 {
+	if x != nil {
+		return x.FormerGpus
+	}
+	return 0
 }
 
 // JoinResponse describes the new membership.
@@ -984,9 +994,11 @@ type SpawnOrder struct {
 	SharesErrorFile bool `protobuf:"varint,402,opt,name=shares_error_file,json=sharesErrorFile,proto3" json:"shares_error_file,omitempty"`
 	// With Exec.steps: what was left of the time limit when this attempt began, in nanoseconds.
 	// 0 = there is no limit. Absent from an older leader.
-	TimeLeftNs    *int64 `protobuf:"varint,540,opt,name=time_left_ns,json=timeLeftNs,proto3,oneof" json:"time_left_ns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TimeLeftNs *int64 `protobuf:"varint,540,opt,name=time_left_ns,json=timeLeftNs,proto3,oneof" json:"time_left_ns,omitempty"`
+	// The host may refuse this order with Exit.host_is_late.
+	AcceptsLateHost bool `protobuf:"varint,700,opt,name=accepts_late_host,json=acceptsLateHost,proto3" json:"accepts_late_host,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SpawnOrder) Reset() {
@@ -1276,6 +1288,13 @@ func (x *SpawnOrder) GetTimeLeftNs() int64 {
 		return *x.TimeLeftNs
 	}
 	return 0
+}
+
+func (x *SpawnOrder) GetAcceptsLateHost() bool {
+	if x != nil {
+		return x.AcceptsLateHost
+	}
+	return false
 }
 
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
@@ -4535,7 +4554,7 @@ var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x13muster/v1/pmi.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
+	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x13muster/v1/pmi.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xaa\x04\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
@@ -4557,7 +4576,9 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"generation\x18\x10 \x01(\x04R\n" +
 	"generation\x12\x14\n" +
 	"\x05epoch\x18\x11 \x01(\x04R\x05epoch\x12\x17\n" +
-	"\x06rename\x18\xe1\x01 \x01(\bR\x06rename\"\xf7\x01\n" +
+	"\x06rename\x18\xe1\x01 \x01(\bR\x06rename\x12 \n" +
+	"\vformer_gpus\x18\xbc\x05 \x01(\rR\n" +
+	"formerGpus\"\xf7\x01\n" +
 	"\fJoinResponse\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12/\n" +
 	"\btimeouts\x18\x02 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x1e\n" +
@@ -4619,7 +4640,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xba\n" +
+	"\x04what\"\xe7\n" +
 	"\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
@@ -4670,7 +4691,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"error_file\x18\x91\x03 \x01(\tR\terrorFile\x12+\n" +
 	"\x11shares_error_file\x18\x92\x03 \x01(\bR\x0fsharesErrorFile\x12&\n" +
 	"\ftime_left_ns\x18\x9c\x04 \x01(\x03H\x00R\n" +
-	"timeLeftNs\x88\x01\x01B\x0f\n" +
+	"timeLeftNs\x88\x01\x01\x12+\n" +
+	"\x11accepts_late_host\x18\xbc\x05 \x01(\bR\x0facceptsLateHostB\x0f\n" +
 	"\r_time_left_ns\"\xf0\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +

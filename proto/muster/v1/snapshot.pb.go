@@ -128,7 +128,7 @@ func (x PlannedMove_Room) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PlannedMove_Room.Descriptor instead.
 func (PlannedMove_Room) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // Activity is what a world does.
@@ -185,7 +185,7 @@ func (x Ledger_Activity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Ledger_Activity.Descriptor instead.
 func (Ledger_Activity) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // SnapshotHeader is the first frame of a state file. Raft snapshots and saved states have the same
@@ -2302,7 +2302,9 @@ type WorldRecord struct {
 	// The attempt that `log_file_note` is about. Rules before version 6 do not set it.
 	LogFileNoteAttempt *uint32 `protobuf:"varint,650,opt,name=log_file_note_attempt,json=logFileNoteAttempt,proto3,oneof" json:"log_file_note_attempt,omitempty"`
 	// Absent until a world outside of any job has had an occasion of WorldSpec.mail.
-	Outbox        *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
+	Outbox *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
+	// Absent unless a host has refused it with Exit.host_is_late since it was last Live.
+	LateHosts     *LateHosts `protobuf:"bytes,700,opt,name=late_hosts,json=lateHosts,proto3" json:"late_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2995,6 +2997,86 @@ func (x *WorldRecord) GetOutbox() *Outbox {
 	return nil
 }
 
+func (x *WorldRecord) GetLateHosts() *LateHosts {
+	if x != nil {
+		return x.LateHosts
+	}
+	return nil
+}
+
+// LateHosts are the hosts that a world avoids for a moment, since their machines are still starting.
+type LateHosts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Numbers of the hosts; at most 4,096. Empty while the world tries them again.
+	Hosts []uint32 `protobuf:"varint,1,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
+	// Clock at which the world tries them again, nanoseconds; 0 if `hosts` is empty.
+	UntilNs int64 `protobuf:"varint,2,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	// Length of the latest pause, nanoseconds.
+	PauseNs int64 `protobuf:"varint,3,opt,name=pause_ns,json=pauseNs,proto3" json:"pause_ns,omitempty"`
+	// The latest refusal, for display; at most 1 KiB.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LateHosts) Reset() {
+	*x = LateHosts{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LateHosts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LateHosts) ProtoMessage() {}
+
+func (x *LateHosts) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LateHosts.ProtoReflect.Descriptor instead.
+func (*LateHosts) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *LateHosts) GetHosts() []uint32 {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *LateHosts) GetUntilNs() int64 {
+	if x != nil {
+		return x.UntilNs
+	}
+	return 0
+}
+
+func (x *LateHosts) GetPauseNs() int64 {
+	if x != nil {
+		return x.PauseNs
+	}
+	return 0
+}
+
+func (x *LateHosts) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // PlannedMove is the effect of planned drains on a world.
 type PlannedMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3014,7 +3096,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3108,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3121,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PlannedMove) GetDeadlineNs() int64 {
@@ -3092,7 +3174,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3104,7 +3186,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3117,7 +3199,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -3160,7 +3242,7 @@ type Growth struct {
 
 func (x *Growth) Reset() {
 	*x = Growth{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3172,7 +3254,7 @@ func (x *Growth) String() string {
 func (*Growth) ProtoMessage() {}
 
 func (x *Growth) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3185,7 +3267,7 @@ func (x *Growth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Growth.ProtoReflect.Descriptor instead.
 func (*Growth) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Growth) GetHosts() []uint32 {
@@ -3238,7 +3320,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3332,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3345,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -3314,7 +3396,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3408,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3421,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -3417,7 +3499,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3511,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3524,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -3503,7 +3585,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3515,7 +3597,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3528,7 +3610,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -3592,14 +3674,16 @@ type PlaceRecord struct {
 	// Devices of the host that the place has, in the order of its ranks.
 	Devices []string `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
 	// The place was given while the host had Scheduling.backfill.
-	IsBackfill    bool `protobuf:"varint,600,opt,name=is_backfill,json=isBackfill,proto3" json:"is_backfill,omitempty"`
+	IsBackfill bool `protobuf:"varint,600,opt,name=is_backfill,json=isBackfill,proto3" json:"is_backfill,omitempty"`
+	// The devices were chosen before the host had reported its GPUs, and are chosen again then.
+	IsProvisional bool `protobuf:"varint,700,opt,name=is_provisional,json=isProvisional,proto3" json:"is_provisional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3611,7 +3695,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3624,7 +3708,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -3658,6 +3742,13 @@ func (x *PlaceRecord) GetDevices() []string {
 func (x *PlaceRecord) GetIsBackfill() bool {
 	if x != nil {
 		return x.IsBackfill
+	}
+	return false
+}
+
+func (x *PlaceRecord) GetIsProvisional() bool {
+	if x != nil {
+		return x.IsProvisional
 	}
 	return false
 }
@@ -3710,7 +3801,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3813,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3826,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -3896,7 +3987,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3908,7 +3999,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3921,7 +4012,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -4017,7 +4108,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4029,7 +4120,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4042,7 +4133,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -4157,7 +4248,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4169,7 +4260,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4182,7 +4273,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -4252,7 +4343,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4264,7 +4355,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4277,7 +4368,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Ledger) GetCharged() *TimeAccount {
@@ -4355,7 +4446,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4367,7 +4458,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4445,7 +4536,7 @@ type JobRecord_Past struct {
 
 func (x *JobRecord_Past) Reset() {
 	*x = JobRecord_Past{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4457,7 +4548,7 @@ func (x *JobRecord_Past) String() string {
 func (*JobRecord_Past) ProtoMessage() {}
 
 func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4553,7 +4644,7 @@ type JobRecord_Episode struct {
 
 func (x *JobRecord_Episode) Reset() {
 	*x = JobRecord_Episode{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4565,7 +4656,7 @@ func (x *JobRecord_Episode) String() string {
 func (*JobRecord_Episode) ProtoMessage() {}
 
 func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4622,7 +4713,7 @@ type JobRecord_Failure struct {
 
 func (x *JobRecord_Failure) Reset() {
 	*x = JobRecord_Failure{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4634,7 +4725,7 @@ func (x *JobRecord_Failure) String() string {
 func (*JobRecord_Failure) ProtoMessage() {}
 
 func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4679,7 +4770,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4691,7 +4782,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4745,7 +4836,7 @@ type JobRecord_Terms struct {
 
 func (x *JobRecord_Terms) Reset() {
 	*x = JobRecord_Terms{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4757,7 +4848,7 @@ func (x *JobRecord_Terms) String() string {
 func (*JobRecord_Terms) ProtoMessage() {}
 
 func (x *JobRecord_Terms) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4814,7 +4905,7 @@ type TaskHosts_Failing struct {
 
 func (x *TaskHosts_Failing) Reset() {
 	*x = TaskHosts_Failing{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4826,7 +4917,7 @@ func (x *TaskHosts_Failing) String() string {
 func (*TaskHosts_Failing) ProtoMessage() {}
 
 func (x *TaskHosts_Failing) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +4960,7 @@ type Outbox_Item struct {
 
 func (x *Outbox_Item) Reset() {
 	*x = Outbox_Item{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +4972,7 @@ func (x *Outbox_Item) String() string {
 func (*Outbox_Item) ProtoMessage() {}
 
 func (x *Outbox_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5019,7 @@ type WorldRecord_Submitted struct {
 
 func (x *WorldRecord_Submitted) Reset() {
 	*x = WorldRecord_Submitted{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5031,7 @@ func (x *WorldRecord_Submitted) String() string {
 func (*WorldRecord_Submitted) ProtoMessage() {}
 
 func (x *WorldRecord_Submitted) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5001,7 +5092,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5013,7 +5104,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5026,7 +5117,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -5078,7 +5169,7 @@ type Ledger_Reporter struct {
 
 func (x *Ledger_Reporter) Reset() {
 	*x = Ledger_Reporter{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5090,7 +5181,7 @@ func (x *Ledger_Reporter) String() string {
 func (*Ledger_Reporter) ProtoMessage() {}
 
 func (x *Ledger_Reporter) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5103,7 +5194,7 @@ func (x *Ledger_Reporter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Reporter.ProtoReflect.Descriptor instead.
 func (*Ledger_Reporter) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *Ledger_Reporter) GetRank() uint32 {
@@ -5367,7 +5458,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xf4\x1d\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xaa\x1e\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5481,7 +5572,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x06ledger\x18\xd6\x03 \x01(\v2\x11.muster.v1.LedgerR\x06ledger\x12)\n" +
 	"\x10stop_deadline_ns\x18\xec\x04 \x01(\x03R\x0estopDeadlineNs\x127\n" +
 	"\x15log_file_note_attempt\x18\x8a\x05 \x01(\rH\x00R\x12logFileNoteAttempt\x88\x01\x01\x12*\n" +
-	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x1a\xa1\x01\n" +
+	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x124\n" +
+	"\n" +
+	"late_hosts\x18\xbc\x05 \x01(\v2\x14.muster.v1.LateHostsR\tlateHosts\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
@@ -5493,7 +5586,12 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x12REGROUPING_LEAVING\x10\x01\x12\x15\n" +
 	"\x11REGROUPING_QUEUED\x10\x02\x12\x14\n" +
 	"\x10REGROUPING_SPARE\x10\x03B\x18\n" +
-	"\x16_log_file_note_attempt\"\xff\x01\n" +
+	"\x16_log_file_note_attempt\"o\n" +
+	"\tLateHosts\x12\x14\n" +
+	"\x05hosts\x18\x01 \x03(\rR\x05hosts\x12\x19\n" +
+	"\buntil_ns\x18\x02 \x01(\x03R\auntilNs\x12\x19\n" +
+	"\bpause_ns\x18\x03 \x01(\x03R\apauseNs\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xff\x01\n" +
 	"\vPlannedMove\x12 \n" +
 	"\vdeadline_ns\x18\xe0\x02 \x01(\x03R\n" +
 	"deadlineNs\x12\x1c\n" +
@@ -5556,14 +5654,15 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"unreadable\x18\xe6\x01 \x01(\tR\n" +
 	"unreadable\x12(\n" +
 	"\x10no_step_since_ns\x18\xe7\x01 \x01(\x03R\rnoStepSinceNs\x12\x1a\n" +
-	"\bsaved_ns\x18\xc8\x01 \x01(\x03R\asavedNs\"\x89\x01\n" +
+	"\bsaved_ns\x18\xc8\x01 \x01(\x03R\asavedNs\"\xb1\x01\n" +
 	"\vPlaceRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\rR\x05place\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\rR\x04host\x12\x18\n" +
 	"\adevices\x18\x04 \x03(\tR\adevices\x12 \n" +
 	"\vis_backfill\x18\xd8\x04 \x01(\bR\n" +
-	"isBackfill\"\xc1\x05\n" +
+	"isBackfill\x12&\n" +
+	"\x0eis_provisional\x18\xbc\x05 \x01(\bR\risProvisional\"\xc1\x05\n" +
 	"\n" +
 	"ProcRecord\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
@@ -5662,7 +5761,7 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(WorldRecord_Regrouping)(0),   // 0: muster.v1.WorldRecord.Regrouping
 	(PlannedMove_Room)(0),         // 1: muster.v1.PlannedMove.Room
@@ -5681,172 +5780,174 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Outbox)(nil),                // 14: muster.v1.Outbox
 	(*Backlog)(nil),               // 15: muster.v1.Backlog
 	(*WorldRecord)(nil),           // 16: muster.v1.WorldRecord
-	(*PlannedMove)(nil),           // 17: muster.v1.PlannedMove
-	(*Preemption)(nil),            // 18: muster.v1.Preemption
-	(*Growth)(nil),                // 19: muster.v1.Growth
-	(*CountedRestart)(nil),        // 20: muster.v1.CountedRestart
-	(*EndedRanks)(nil),            // 21: muster.v1.EndedRanks
-	(*Stalled)(nil),               // 22: muster.v1.Stalled
-	(*Progress)(nil),              // 23: muster.v1.Progress
-	(*PlaceRecord)(nil),           // 24: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),            // 25: muster.v1.ProcRecord
-	(*StopRecord)(nil),            // 26: muster.v1.StopRecord
-	(*StopTarget)(nil),            // 27: muster.v1.StopTarget
-	(*RequestRecord)(nil),         // 28: muster.v1.RequestRecord
-	(*Ledger)(nil),                // 29: muster.v1.Ledger
-	(*JobRecord_Role)(nil),        // 30: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),        // 31: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil),     // 32: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil),     // 33: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil),     // 34: muster.v1.JobRecord.Awaited
-	(*JobRecord_Terms)(nil),       // 35: muster.v1.JobRecord.Terms
-	(*TaskHosts_Failing)(nil),     // 36: muster.v1.TaskHosts.Failing
-	(*Outbox_Item)(nil),           // 37: muster.v1.Outbox.Item
-	(*WorldRecord_Submitted)(nil), // 38: muster.v1.WorldRecord.Submitted
-	(*EndedRanks_Fate)(nil),       // 39: muster.v1.EndedRanks.Fate
-	(*Ledger_Reporter)(nil),       // 40: muster.v1.Ledger.Reporter
-	(*NodeRecord)(nil),            // 41: muster.v1.NodeRecord
-	(*Event)(nil),                 // 42: muster.v1.Event
-	(*HostRecord)(nil),            // 43: muster.v1.HostRecord
-	(*AccessRecord)(nil),          // 44: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),         // 45: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),            // 46: muster.v1.TeamRecord
-	(*Usage)(nil),                 // 47: muster.v1.Usage
-	(*Environment)(nil),           // 48: muster.v1.Environment
-	(*TimeAccount)(nil),           // 49: muster.v1.TimeAccount
-	(*LatestRun)(nil),             // 50: muster.v1.LatestRun
-	(*JobSpec)(nil),               // 51: muster.v1.JobSpec
-	(*Condition)(nil),             // 52: muster.v1.Condition
-	(*Cause)(nil),                 // 53: muster.v1.Cause
-	(*GPUFault)(nil),              // 54: muster.v1.GPUFault
-	(*Archive)(nil),               // 55: muster.v1.Archive
-	(Phase)(0),                    // 56: muster.v1.Phase
-	(*Settings)(nil),              // 57: muster.v1.Settings
-	(*Brake)(nil),                 // 58: muster.v1.Brake
-	(*Security)(nil),              // 59: muster.v1.Security
-	(*WorldSpec)(nil),             // 60: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 61: muster.v1.Timeouts
-	(*Label)(nil),                 // 62: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 63: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 64: muster.v1.Place
-	(*Replica)(nil),               // 65: muster.v1.Replica
-	(*SlowRank)(nil),              // 66: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 67: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 68: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 69: muster.v1.ProcRef
-	(Mode)(0),                     // 70: muster.v1.Mode
-	(Health)(0),                   // 71: muster.v1.Health
-	(*Assignment)(nil),            // 72: muster.v1.Assignment
-	(*FailedActor)(nil),           // 73: muster.v1.FailedActor
-	(Mail_Occasion)(0),            // 74: muster.v1.Mail.Occasion
-	(*TimeWarning)(nil),           // 75: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 76: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 77: muster.v1.Exit
+	(*LateHosts)(nil),             // 17: muster.v1.LateHosts
+	(*PlannedMove)(nil),           // 18: muster.v1.PlannedMove
+	(*Preemption)(nil),            // 19: muster.v1.Preemption
+	(*Growth)(nil),                // 20: muster.v1.Growth
+	(*CountedRestart)(nil),        // 21: muster.v1.CountedRestart
+	(*EndedRanks)(nil),            // 22: muster.v1.EndedRanks
+	(*Stalled)(nil),               // 23: muster.v1.Stalled
+	(*Progress)(nil),              // 24: muster.v1.Progress
+	(*PlaceRecord)(nil),           // 25: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),            // 26: muster.v1.ProcRecord
+	(*StopRecord)(nil),            // 27: muster.v1.StopRecord
+	(*StopTarget)(nil),            // 28: muster.v1.StopTarget
+	(*RequestRecord)(nil),         // 29: muster.v1.RequestRecord
+	(*Ledger)(nil),                // 30: muster.v1.Ledger
+	(*JobRecord_Role)(nil),        // 31: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),        // 32: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),     // 33: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),     // 34: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),     // 35: muster.v1.JobRecord.Awaited
+	(*JobRecord_Terms)(nil),       // 36: muster.v1.JobRecord.Terms
+	(*TaskHosts_Failing)(nil),     // 37: muster.v1.TaskHosts.Failing
+	(*Outbox_Item)(nil),           // 38: muster.v1.Outbox.Item
+	(*WorldRecord_Submitted)(nil), // 39: muster.v1.WorldRecord.Submitted
+	(*EndedRanks_Fate)(nil),       // 40: muster.v1.EndedRanks.Fate
+	(*Ledger_Reporter)(nil),       // 41: muster.v1.Ledger.Reporter
+	(*NodeRecord)(nil),            // 42: muster.v1.NodeRecord
+	(*Event)(nil),                 // 43: muster.v1.Event
+	(*HostRecord)(nil),            // 44: muster.v1.HostRecord
+	(*AccessRecord)(nil),          // 45: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),         // 46: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),            // 47: muster.v1.TeamRecord
+	(*Usage)(nil),                 // 48: muster.v1.Usage
+	(*Environment)(nil),           // 49: muster.v1.Environment
+	(*TimeAccount)(nil),           // 50: muster.v1.TimeAccount
+	(*LatestRun)(nil),             // 51: muster.v1.LatestRun
+	(*JobSpec)(nil),               // 52: muster.v1.JobSpec
+	(*Condition)(nil),             // 53: muster.v1.Condition
+	(*Cause)(nil),                 // 54: muster.v1.Cause
+	(*GPUFault)(nil),              // 55: muster.v1.GPUFault
+	(*Archive)(nil),               // 56: muster.v1.Archive
+	(Phase)(0),                    // 57: muster.v1.Phase
+	(*Settings)(nil),              // 58: muster.v1.Settings
+	(*Brake)(nil),                 // 59: muster.v1.Brake
+	(*Security)(nil),              // 60: muster.v1.Security
+	(*WorldSpec)(nil),             // 61: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 62: muster.v1.Timeouts
+	(*Label)(nil),                 // 63: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 64: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 65: muster.v1.Place
+	(*Replica)(nil),               // 66: muster.v1.Replica
+	(*SlowRank)(nil),              // 67: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 68: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 69: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 70: muster.v1.ProcRef
+	(Mode)(0),                     // 71: muster.v1.Mode
+	(Health)(0),                   // 72: muster.v1.Health
+	(*Assignment)(nil),            // 73: muster.v1.Assignment
+	(*FailedActor)(nil),           // 74: muster.v1.FailedActor
+	(Mail_Occasion)(0),            // 75: muster.v1.Mail.Occasion
+	(*TimeWarning)(nil),           // 76: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 77: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 78: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	12, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	41, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	42, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
 	16, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	25, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	25, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	26, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	27, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	26, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	26, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	27, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	28, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
 	16, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	28, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	42, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	43, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	24, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	44, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	42, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	45, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	21, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	46, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	47, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	29, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	43, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	44, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	25, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	45, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	43, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	46, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	22, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	47, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	48, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
 	15, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
 	11, // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	48, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	49, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
 	8,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
 	10, // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
 	6,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	49, // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
-	50, // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
-	51, // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	52, // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	52, // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	30, // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	34, // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	53, // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	50, // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
+	51, // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
+	52, // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	53, // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	53, // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	31, // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	35, // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	54, // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
 	7,  // 32: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	32, // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	33, // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	33, // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	34, // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
 	9,  // 35: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	54, // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	35, // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	55, // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	36, // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
 	14, // 38: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
-	36, // 39: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	55, // 40: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	56, // 41: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	57, // 42: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	58, // 43: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	59, // 44: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	37, // 39: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	56, // 40: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	57, // 41: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	58, // 42: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	59, // 43: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	60, // 44: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
 	13, // 45: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	37, // 46: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
-	42, // 47: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	60, // 48: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	61, // 49: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	62, // 50: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	52, // 51: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	53, // 52: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	53, // 53: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	52, // 54: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	22, // 55: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	63, // 56: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	20, // 57: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	18, // 58: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	64, // 59: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	19, // 60: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	65, // 61: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	38, // 46: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
+	43, // 47: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	61, // 48: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	62, // 49: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	63, // 50: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	53, // 51: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	54, // 52: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	54, // 53: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	53, // 54: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	23, // 55: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	64, // 56: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	21, // 57: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	19, // 58: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	65, // 59: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	20, // 60: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	66, // 61: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
 	7,  // 62: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
 	0,  // 63: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	53, // 64: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	54, // 65: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	17, // 66: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	38, // 67: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	66, // 68: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	29, // 69: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	54, // 64: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	55, // 65: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	18, // 66: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	39, // 67: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	67, // 68: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	30, // 69: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
 	14, // 70: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
-	1,  // 71: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	39, // 72: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	67, // 73: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	68, // 74: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	69, // 75: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	62, // 76: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	70, // 77: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	71, // 78: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	61, // 79: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	72, // 80: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	73, // 81: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	23, // 82: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	69, // 83: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	69, // 84: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	49, // 85: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	49, // 86: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,  // 87: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	40, // 88: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	31, // 89: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	20, // 90: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	53, // 91: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	61, // 92: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	74, // 93: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
-	75, // 94: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	71, // 95: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	76, // 96: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	77, // 97: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	98, // [98:98] is the sub-list for method output_type
-	98, // [98:98] is the sub-list for method input_type
-	98, // [98:98] is the sub-list for extension type_name
-	98, // [98:98] is the sub-list for extension extendee
-	0,  // [0:98] is the sub-list for field type_name
+	17, // 71: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
+	1,  // 72: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	40, // 73: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	68, // 74: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	69, // 75: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	70, // 76: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	63, // 77: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	71, // 78: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	72, // 79: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	62, // 80: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	73, // 81: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	74, // 82: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	24, // 83: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	70, // 84: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	70, // 85: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	50, // 86: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	50, // 87: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,  // 88: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	41, // 89: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	32, // 90: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	21, // 91: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	54, // 92: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	62, // 93: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	75, // 94: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
+	76, // 95: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	72, // 96: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	77, // 97: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	78, // 98: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	99, // [99:99] is the sub-list for method output_type
+	99, // [99:99] is the sub-list for method input_type
+	99, // [99:99] is the sub-list for extension type_name
+	99, // [99:99] is the sub-list for extension extendee
+	0,  // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -5899,7 +6000,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

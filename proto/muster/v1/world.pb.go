@@ -2108,7 +2108,11 @@ type Exit struct {
 	// that caller has gone. Only a cause keeps it.
 	ByCaller bool `protobuf:"varint,600,opt,name=by_caller,json=byCaller,proto3" json:"by_caller,omitempty"`
 	// The program was killed for lack of memory. Rules before version 6 drop it, and so do events.
-	OutOfMemory   bool `protobuf:"varint,650,opt,name=out_of_memory,json=outOfMemory,proto3" json:"out_of_memory,omitempty"`
+	OutOfMemory bool `protobuf:"varint,650,opt,name=out_of_memory,json=outOfMemory,proto3" json:"out_of_memory,omitempty"`
+	// The host did not start the program, because its machine has just started, and the Unix user or a
+	// directory is not there yet. `failure` has the reason. The world waits or gets another host. Send
+	// it only for an order with SpawnOrder.accepts_late_host.
+	HostIsLate    bool `protobuf:"varint,700,opt,name=host_is_late,json=hostIsLate,proto3" json:"host_is_late,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2237,6 +2241,13 @@ func (x *Exit) GetByCaller() bool {
 func (x *Exit) GetOutOfMemory() bool {
 	if x != nil {
 		return x.OutOfMemory
+	}
+	return false
+}
+
+func (x *Exit) GetHostIsLate() bool {
+	if x != nil {
+		return x.HostIsLate
 	}
 	return false
 }
@@ -4383,7 +4394,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tImageWait\x12\x1a\n" +
 	"\x16IMAGE_WAIT_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13IMAGE_WAIT_FETCHING\x10\x01\x12\x16\n" +
-	"\x12IMAGE_WAIT_FETCHED\x10\x02\"\x9b\x03\n" +
+	"\x12IMAGE_WAIT_FETCHED\x10\x02\"\xbe\x03\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -4399,7 +4410,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0fregistry_failed\x18\x9a\x03 \x01(\bR\x0eregistryFailed\x12\x1d\n" +
 	"\tcancelled\x18\xf4\x03 \x01(\bR\tcancelled\x12\x1c\n" +
 	"\tby_caller\x18\xd8\x04 \x01(\bR\bbyCaller\x12#\n" +
-	"\rout_of_memory\x18\x8a\x05 \x01(\bR\voutOfMemory\"\xca\x01\n" +
+	"\rout_of_memory\x18\x8a\x05 \x01(\bR\voutOfMemory\x12!\n" +
+	"\fhost_is_late\x18\xbc\x05 \x01(\bR\n" +
+	"hostIsLate\"\xca\x01\n" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
