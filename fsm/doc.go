@@ -56,6 +56,7 @@
 //	cordoned    a host that gets no new places; a drained host also loses its present ones
 //	unfit       a host that has failed its --check; it is cordoned
 //	unwell      a host that reports that it cannot start programs; it gets no places meanwhile
+//	late        a host that has just started, and still lacks the user or a directory of a world
 //	touch       to note that a world or a job has changed during a command
 //	settle      to derive its status and its next step, when the command is over
 //	gate        the name of a behaviour that applies only from some version of the rules on
@@ -143,6 +144,7 @@
 //	rules_self_cancel.go        a batch job that cancels itself
 //	rules_requeue.go            requeues on request; fresh time after an interruption
 //	rules_restart_hosts.go      leaving a host: unfit, unwell, missing user or path
+//	rules_late_hosts.go         a machine that has just started lacks a user or directory
 //	rules_bad_hosts.go          hosts that keep failing: cordons, suspects of arrays
 //	rules_gpus.go               which GPUs are in service: inventory, news, cordons
 //	rules_gpu_faults.go         what the fault of a GPU means for the GPU and its worlds
@@ -153,6 +155,8 @@
 //	rules_gpu_memory.go         verdicts on GPUs outlast a restore
 //	rules_gpu_inventory.go      no rank starts before its host has reported its GPUs
 //	rules_gpu_groups.go         a place gets GPUs that are close to each other
+//	rules_gpu_regroup.go        so do all places of a job, and places that came early
+//	rules_gpu_count.go          hosts that return with fewer GPUs
 //
 // The pool:
 //

@@ -64,6 +64,9 @@ func (g *generator) drawDriverFields(gpu *musterv1.GPU) {
 	switch g.rng.IntN(20) {
 	case 0:
 		gpu.Driver = musterv1.GPU_Driver(1 + g.rng.IntN(3))
+		if g.State.MachineVersion() >= 7 && g.drawsNewRule(2) {
+			gpu.Driver = musterv1.GPU_DRIVER_FABRIC_NOT_READY
+		}
 	case 1:
 		gpu.Memory = &musterv1.GPUMemory{Faults: g.rng.Uint32N(4)}
 	case 2:

@@ -100,6 +100,9 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 	if g.rng.IntN(3) == 0 { // each slot has its GPU
 		j.Host.Devices = []string{"0", "1", "2", "3", "4", "5"}[:j.Host.Slots]
 	}
+	if g.State.MachineVersion() >= 7 {
+		j.FormerGpus = uint32(j.Issued % 4)
+	}
 	j.Host.Features = g.features()
 	if len(j.Host.Devices)%3 == 1 { // Its ranks wait until a report of its GPUs is drawn.
 		j.Host.Features = slices.Sorted(slices.Values(append(j.Host.Features, "gpu-memory")))

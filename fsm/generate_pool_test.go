@@ -83,6 +83,8 @@ func (g *generator) work(p *musterv1.ProcView) *musterv1.Answer {
 		return g.pull(p, n)
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED && n < 8:
 		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 127, Failure: "no such program", NoUser: n < 4})
+	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED && n < 14 && g.State.MachineVersion() >= 7:
+		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 127, Failure: "no such directory yet", HostIsLate: true})
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED:
 		started := &musterv1.Started{Proc: p.Proc, Order: a.Order}
 		if n < 40 && g.State.MachineVersion() > 2 {

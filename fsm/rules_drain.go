@@ -105,6 +105,7 @@ func (s *State) changeHostScheduling(h *host, q *musterv1.ScheduleHostRequest) *
 // hostOpened clears the failures of a host that an operator has opened. A host that has left stayed
 // known only because it was closed. So it is forgotten, unless one of its GPUs is still out.
 func (s *State) hostOpened(h *host) {
+	s.acceptMissingGPUs(h)
 	if len(h.rec.Failures)+len(h.rec.SlowJobs) > 0 {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Failures, rec.SlowJobs = nil, nil })
 	}

@@ -19,8 +19,9 @@ import (
 //	a GPU has left the bus             all GPUs of the host  that fault ends, or a reboot
 //	the request for a reboot           all GPUs of the host  the same
 //	a missing or mismatched driver     all GPUs of the host  an inventory lacks GPU.driver
+//	a fabric that is not ready         all GPUs of the host  the same
 //
-// In the last three rows the host is closed: its driver serves no new process, and NCCL does not
+// In the last four rows the host is closed: its driver serves no new process, and NCCL does not
 // start while any GPU of the machine is lost. Ranks without GPUs still start there. A world that
 // may have started there after the fault, but before the cluster learned of it, is excused if it
 // fails. An older world is excused only if the driver requests a reboot for its GPU, too.
@@ -75,7 +76,10 @@ func whyHostIsClosed(closing *musterv1.GPUState) string {
 func hasNoDriver(g *musterv1.GPU) bool { return g.GetDriver() != musterv1.GPU_DRIVER_UNSPECIFIED }
 
 // whyDriverFails returns the reason and the remedy for a GPU whose driver does not work.
-func whyDriverFails(driver musterv1.GPU_Driver) string {
+func (s *State) whyDriverFails(driver musterv1.GPU_Driver) string {
+	if driver == musterv1.GPU_DRIVER_FABRIC_NOT_READY && s.follows(fabricsCloseHosts) {
+		return "the NVSwitch fabric is not ready, so CUDA cannot start; start nvidia-fabricmanager, or read its log"
+	}
 	switch driver {
 	case musterv1.GPU_DRIVER_MISSING:
 		return "nvidia-smi finds no driver; install or load the driver"

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	musterv1 "muster/proto/muster/v1"
@@ -22,7 +23,8 @@ import (
 // For example, a host has two sockets with the GPUs 0-3 and 4-7, and a switch for each pair. With
 // GPU 0 taken, a place of one gets GPU 1, a place of two gets 2-3, and a place of four gets 4-7.
 //
-// If the position of any GPU is unknown, a place gets the first free ones.
+// If the position of any GPU is unknown, a place gets the first free ones. rules_gpu_regroup.go
+// revises the choice for several places of one job, and for positions that arrive later.
 //
 // Tests: gpu_groups_test.go.
 
@@ -39,17 +41,56 @@ func (s *State) chooseDevices(h *host, count int) []string {
 	if count == len(free) || !s.follows(gpusHaveGroups) {
 		return free[:count]
 	}
-	positions := map[string][]string{}
+	return h.gpuGroups().choose(free, count)
+}
+
+// ClosestGPUs chooses count of some free GPUs, as a host does for a place. GPUs are indexes into
+// positions, whose elements may be nil. free must have at least count GPUs, and the result keeps
+// its order.
+func ClosestGPUs(positions []*musterv1.GPULocality, free []int, count int) (chosen []int) {
+	var devices, freeDevices []string
+	for gpu := range positions {
+		devices = append(devices, strconv.Itoa(gpu))
+	}
+	for _, gpu := range free {
+		freeDevices = append(freeDevices, devices[gpu])
+	}
+	for _, device := range groupByPosition(devices, positions).choose(freeDevices, count) {
+		chosen = append(chosen, slices.Index(devices, device))
+	}
+	return chosen
+}
+
+// gpuGroups returns the group of all GPUs of h; nil if the position of any is unknown.
+func (h *host) gpuGroups() *gpuGroup {
+	var positions []*musterv1.GPULocality
 	for _, device := range h.rec.Spec.Devices {
-		where := h.gpu(device).GetGpu().GetLocality()
-		if where == nil {
-			return free[:count]
-		}
-		positions[device] = append(positionOfGPU(where), "GPU "+device)
+		positions = append(positions, h.gpu(device).GetGpu().GetLocality())
+	}
+	return groupByPosition(h.rec.Spec.Devices, positions)
+}
+
+// groupByPosition returns the group of some devices, each of which has the position with its index.
+// It returns nil if any position is nil.
+func groupByPosition(devices []string, positions []*musterv1.GPULocality) *gpuGroup {
+	if slices.Contains(positions, nil) {
+		return nil
+	}
+	groupsAround := map[string][]string{}
+	for i, device := range devices {
+		groupsAround[device] = append(positionOfGPU(positions[i]), "GPU "+device)
+	}
+	return groupGPUs(nil, devices, groupsAround, 0)
+}
+
+// choose returns count of some free devices, in their order. If g is nil, those are the first.
+func (g *gpuGroup) choose(free []string, count int) []string {
+	if g == nil {
+		return free[:count]
 	}
 	left := setOf(free)
-	groupGPUs(nil, h.rec.Spec.Devices, positions, 0).take(count, left)
-	return slices.DeleteFunc(free, func(device string) bool { return left[device] })
+	g.take(count, left)
+	return slices.DeleteFunc(slices.Clone(free), func(device string) bool { return left[device] })
 }
 
 // positionOfGPU names the groups around a GPU, from the widest to the narrowest.

@@ -44,6 +44,7 @@ func (s *State) awaitGPUsAfterRestore(h, former *host) {
 func (s *State) noteGPUReport(h *host) {
 	if h.rec.AwaitsGpuReport {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.AwaitsGpuReport = false })
+		s.settleProvisionalPlaces(h)
 		s.scheduleSpawnsOfHost(h)
 	}
 }

@@ -540,7 +540,7 @@ func (s *State) whyGPUIsOut(g *musterv1.GPUState) string {
 	case g.Cordon != nil:
 		return strings.TrimSuffix("cordoned: "+g.Cordon.Reason, ": ")
 	case hasNoDriver(g.Gpu):
-		return whyDriverFails(g.Gpu.Driver)
+		return s.whyDriverFails(g.Gpu.Driver)
 	default:
 		return "a process from outside holds its memory"
 	}

@@ -32,9 +32,9 @@ import (
 // Between joins, the hello of a host may change its features, its address and its survivors.
 //
 // A host that leaves loses its places, and its running ranks fail (hostLeft). The host is removed
-// at once, unless the state must remember a cordon or a faulty GPU. Such a host is forgotten after
-// the retention (forgetAt). So is a lost host, once it has no places. rules_expiry.go decides when
-// a host is lost.
+// at once, unless the state must remember a cordon, or a faulty or missing GPU. Such a host is
+// forgotten after the retention (forgetAt). So is a lost host, once it has no places.
+// rules_expiry.go decides when a host is lost.
 //
 // These scripts in testdata show the rules: hosts_pool.txt, hosts_restart.txt, hosts_rename.txt,
 // hosts_renamed.txt, hosts_taken_over.txt, hosts_reserved.txt, hosts_address.txt,
@@ -219,6 +219,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	// An agent that had another name stays cordoned, and keeps its failures and the state of its GPUs.
 	hostRec := &musterv1.HostRecord{Spec: j.Host}
 	former := s.pool.byKey[j.Key]
+	expectedGPUs := s.expectedGPUs(recordOfHost(cmp.Or(former, h)), j)
 	hadOtherName := former != nil && former != h
 	if hadOtherName {
 		hostRec.Scheduling = former.rec.Scheduling
@@ -245,6 +246,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	}
 	wasAwaitingGPUs := hostRec.AwaitsGpuReport
 	hostRec.AwaitsGpuReport = s.promisesGPUReport(j.Host)
+	hostRec.ExpectedGpus = expectedGPUs
 	hostRec.Owner = s.entry.rights.owner()
 	hostRec.Team = s.entry.rights.Team
 	s.bindHost(j.Machine)
@@ -263,6 +265,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	s.reviewWholeHost(admitted)
 	s.armDrain(admitted)
 	s.emitHost(admitted, musterv1.Event_KIND_PROC_JOINED, "joined")
+	s.emitMissingGPUs(admitted)
 
 	// Apply the effects on worlds. The agent may offer less than its predecessor.
 	for _, r := range j.Host.Worlds {
@@ -282,9 +285,18 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	}
 	s.reviewWaitsOn(admitted)
 	if wasAwaitingGPUs { // This agent may send no report.
+		s.settleProvisionalPlaces(admitted)
 		s.scheduleSpawnsOfHost(admitted)
 	}
 	return s.answerJoin(0, member)
+}
+
+// recordOfHost returns the record of h; nil if h is nil.
+func recordOfHost(h *host) *musterv1.HostRecord {
+	if h == nil {
+		return nil
+	}
+	return h.rec
 }
 
 // bringTrouble gives the record of a name the trouble of the machine that takes it. If that machine
@@ -465,11 +477,11 @@ func fittingSurvivors(all []*musterv1.Survivor) []*musterv1.Survivor {
 
 // hostLeft applies the leave of a host, whose member record is rec. A host that is cordoned or
 // draining stays known for the retention, so that it is still closed when it returns. So does a
-// host with a GPU that is out, or was out lately.
+// host with a GPU that is missing or out, or was out lately.
 func (s *State) hostLeft(rec *record) {
 	h := s.hostAt(rec.rank)
 	isOpen := h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED
-	if isOpen && !s.hasGPUTrouble(h) {
+	if isOpen && !s.hasGPUTrouble(h) && !h.lacksGPUs() {
 		s.removeHost(h, "left")
 		return
 	}
@@ -555,7 +567,7 @@ func (s *State) forgetAt(h *host) (atNs int64, ok bool) {
 		since = max(since, h.rec.Scheduling.SinceNs)
 	}
 	retention := s.core.Settings.GetRetentionNs()
-	if slices.ContainsFunc(h.rec.Gpus, hasFaultOrCordon) { // the repair of a GPU takes days
+	if slices.ContainsFunc(h.rec.Gpus, hasFaultOrCordon) || h.lacksGPUs() { // the repair of a GPU takes days
 		retention = max(retention, repeatedGPUFaultNs)
 	}
 	return since + retention, len(h.places) == 0

@@ -47,12 +47,14 @@ func (s *State) placeGang(places []*musterv1.Place) *musterv1.Outcome {
 	if err != nil {
 		return refusePlan(err)
 	}
+	var placed []*musterv1.PlaceRecord
 	for i, w := range worlds {
 		if w.rec.Gang != 0 {
 			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Gang = 0 })
 		}
-		s.placeWorld(w, places[i], hosts[i])
+		placed = append(placed, s.placeWorld(w, places[i], hosts[i])...)
 	}
+	s.regroupPlan(placed)
 	return &musterv1.Outcome{}
 }
 
@@ -318,14 +320,21 @@ func MayShareHosts(w *musterv1.WorldRecord) bool {
 	return !w.ProcsPerHostChosen && !needsHostPerPlace(w.Spec)
 }
 
-// placeWorld applies a Place that checkPlace has accepted.
-func (s *State) placeWorld(w *world, p *musterv1.Place, hosts []*host) {
+// placeWorld applies a Place that checkPlace has accepted, and returns the new places.
+func (s *State) placeWorld(w *world, p *musterv1.Place, hosts []*host) (placed []*musterv1.PlaceRecord) {
 	s.noteLenders(w, p)
 	s.noteStartOfTask(w)
 	if p.Anew {
 		s.divideRanksAnew(w, p)
 	}
+	filled := slices.Clone(w.vacant[:len(hosts)])
 	s.fillVacantPlaces(w, hosts)
+	for _, place := range filled {
+		if rec, hasHost := w.places.Get(place); hasHost {
+			placed = append(placed, rec)
+		}
+	}
+	return placed
 }
 
 // noteStartOfTask stores that w is about to get hosts, if it is a task without any. The waiting

@@ -41,6 +41,9 @@ import (
 // attempt 3 with no restart used, even if d has the program. A script that runs and then exits with
 // 127 is no missing path, but an ordinary failure.
 //
+// A machine that has just started reports neither a missing user nor a missing directory: see
+// rules_late_hosts.go.
+//
 // A host may also be the reason for failures without being able to tell. So after two failures of
 // its program on one host, a world gives that host up if another one has room: vacateFailingHost.
 // Those failures do use restarts. A place stays while one of its ranks runs, and that of rank 0
@@ -72,7 +75,7 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 	}
 	isLastOfPlace := ordered == 1
 	// The cordon of an unfit host is an event already.
-	needsEvent := s.isUnwellExit(exit) || isMissingUserExit(w, exit)
+	needsEvent := s.isUnwellExit(exit) || isMissingUserExit(w, exit) || s.isLateExit(exit)
 	if isLastOfPlace && needsEvent {
 		text := "because " + rec.machine() + " could not start it: " + exit.Failure
 		s.emitMember(w, musterv1.Event_KIND_RESTARTED, rec, text)
@@ -90,7 +93,7 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 func (s *State) noteHostRefusal(w *world, p *musterv1.PlaceRecord, exit *musterv1.Exit) (mayMove bool) {
 	h := s.hostAt(p.Host)
 	switch {
-	case isMissingUserExit(w, exit):
+	case isMissingUserExit(w, exit), s.isLateExit(exit):
 		return true // The host stays open, since other worlds can run there.
 	case s.isUnwellExit(exit):
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
@@ -135,7 +138,7 @@ func (s *State) retryRefusedRanks(w *world, rank uint32) {
 		return
 	}
 	mayBeUnfit := s.hostAt(p.Host).rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED
-	mayHaveRefused := mayBeUnfit || w.rec.Refusals != 0 || LacksUser(w.rec, p.Host)
+	mayHaveRefused := mayBeUnfit || w.rec.Refusals != 0 || LacksUser(w.rec, p.Host) || IsLateFor(w.rec, p.Host)
 	if !mayHaveRefused {
 		return
 	}

@@ -186,6 +186,12 @@ func (s *State) rankVanished(w *world, slot Slot, present *record, why string) {
 // endRank ends the present run of a rank, by the table at the top of this file. If witnessed is
 // true, the host has seen the exit. Otherwise the state has inferred it.
 func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1.Exit, witnessed bool) {
+	if s.isLateExit(reported) && hostMayRefuse(w, present) {
+		handled := s.hostIsLate(w, slot, present, reported)
+		if handled {
+			return
+		}
+	}
 	if isMissingUserExit(w, reported) && hostMayRefuse(w, present) {
 		handled := s.hostLacksUser(w, slot, present, reported)
 		if handled {

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -189,6 +190,7 @@ func (s *State) takeCensus(w *world, need waitingNeed) census {
 	c.excludeHosts(need, s.hostsWithoutUser(w), lacksUnixUser)
 	c.excludeHosts(need, s.hostsWithoutPath(w), lacksPath)
 	c.excludeHosts(need, s.hostsAvoidedByName(w), isAvoided)
+	c.delayHosts(need, s.lateHostsOf(w))
 	if s.follows(remarksSkipUnusableHosts) {
 		c.forgetUnusableHosts()
 	}
@@ -244,6 +246,13 @@ func (c *census) excludeHosts(need waitingNeed, hosts []*host, o obstacle) {
 		c.hosts++
 		c.obstacles[o]++
 	}
+}
+
+// delayHosts is excludeHosts for late hosts, which still count as able to run the world once idle.
+func (c *census) delayHosts(need waitingNeed, hosts []*host) {
+	ifIdle := maps.Clone(c.placesIfIdle)
+	c.excludeHosts(need, hosts, isLate)
+	c.placesIfIdle = ifIdle
 }
 
 // describeCensus returns the remarks that follow the number of hosts. available is the number of
@@ -303,6 +312,7 @@ const (
 	lacksUnixUser
 	lacksPath
 	isAvoided // by its name
+	isLate
 	// lacksFeature+i is the obstacle of a host that lacks the feature Demand.Needs[i]. The range is
 	// larger than maxFeatures, since the options of a world add features to those that it names.
 	lacksFeature
@@ -414,6 +424,8 @@ func (s *State) printObstacle(d *demand, o obstacle) string {
 		return "without its program or directory"
 	case isAvoided:
 		return "that it avoids"
+	case isLate:
+		return "just started, and not ready for it"
 	case lacksUnixUser:
 		return "without its Unix user"
 	}

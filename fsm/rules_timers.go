@@ -62,6 +62,7 @@ const (
 	TimerIdle                        // the time for which a world may keep hosts without running; ID = generation
 	TimerDrain                       // a planned drain; ID = the host's number
 	TimerWorldStop                   // the deadline of a world in a stop that it shares with others; ID = generation
+	TimerLateHosts                   // the time for which a world avoids its late hosts; ID = generation
 
 	timerKinds // the number of kinds
 )

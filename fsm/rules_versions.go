@@ -58,6 +58,14 @@ func refuseVersion5() *musterv1.Outcome {
 const (
 	// Before, a rank never started if place 0 had completed, and its host then got a new agent.
 	replacedMastersKeepPort = version7
+	// Before, a missing user or directory failed a world even on a machine that had just started.
+	hostsMayBeLate = version7
+	// Before, nothing noted that a host had returned with fewer GPUs.
+	missingGPUsAreNoted = version7
+	// Before, a fabric that was not ready had the text of a driver that needs a reboot.
+	fabricsCloseHosts = version7
+	// Before, each place got its GPUs by itself, and kept them if their positions came later.
+	placesAreRegrouped = version7
 )
 
 // The gates of version 6, which is released and closed.

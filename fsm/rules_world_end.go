@@ -55,6 +55,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	rec.Ledger = nil
 	rec.FormerHosts = nil
 	rec.HostsWithoutUser = nil
+	rec.LateHosts = nil
 	s.stopRunClock(rec)
 
 	// Replace the living world by that record.

@@ -282,6 +282,7 @@ func (s *State) setDetailedCondition(w *world, status musterv1.Status, reason st
 		if isLive {
 			endTrouble(rec, was)
 			rec.Refusals = 0
+			forgetLateHosts(rec)
 			if rec.Spec.GetElastic() == nil {
 				rec.HostsWithoutUser = nil
 			}

@@ -247,6 +247,19 @@ func init() {
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			return worldTimes{ifSet(&rec.StopDeadlineNs)}
 		},
+	}, {
+		kind:     TimerLateHosts,
+		brake:    ignoresBrake,
+		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.LateHosts }),
+		deadline: (*State).lateHostsDeadline,
+		act:      onLiving((*State).retryLateHosts),
+		explain:  fixedText("it may try the hosts again that have just started"),
+		shift: func(rec *musterv1.WorldRecord) worldTimes {
+			if rec.LateHosts == nil {
+				return worldTimes{}
+			}
+			return worldTimes{ifSet(&rec.LateHosts.UntilNs)}
+		},
 	}}
 }
 

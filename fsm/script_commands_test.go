@@ -18,7 +18,7 @@ import (
 // flags are the words that stand for themselves among the options.
 var flags = []string{
 	"takeover", "resumes", "rename", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "unwell", "hostfault", "again",
-	"steps", "preemptible", "distinct", "anew", "remove", "nouser", "nounix", "environment", "starting", "labels-only", "merge", "ordered",
+	"steps", "preemptible", "distinct", "anew", "remove", "nouser", "hostlate", "nounix", "environment", "starting", "labels-only", "merge", "ordered",
 }
 
 // options are the key=value words of a command, and its flags, which have no value.
@@ -200,6 +200,7 @@ func (s *script) join(name string, o options) *musterv1.JoinRequest {
 	}
 	if host, ok := strings.CutPrefix(name, "host:"); ok {
 		j.Rank, j.Machine, j.Key, j.Resumes = 0, host, cmp.Or(o["key"], host), o.has("resumes")
+		j.FormerGpus = uint32(o.number("former-gpus", 0))
 		j.Labels, j.Rename = labels(o["label"]), o.has("rename")
 		j.Host = &musterv1.HostSpec{Slots: uint32(o.number("slots", 8)), Devices: list(o["devices"]), Features: list(o["features"])}
 		j.Host.MilliCpus, j.Host.MemoryBytes = 1000*uint32(o.number("cpus", 0)), o.number("memory", 0)<<30

@@ -28,6 +28,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 				Code: uint32(o.number("code", 0)), Signal: uint32(o.number("signal", 0)),
 				Failure: strings.ReplaceAll(o["failure"], "_", " "), LastLines: strings.ReplaceAll(o["lines"], "_", " "),
 				Unfit: o.has("unfit"), Unwell: o.has("unwell"), Lost: o.has("hostfault"), NoUser: o.has("nouser"), Ordered: o.has("ordered"),
+				HostIsLate:     o.has("hostlate"),
 				RegistryFailed: o.has("registry"), Cancelled: o.has("cancelled"), ByCaller: o.has("caller"),
 				OutOfMemory: o.has("oom"),
 			}}}

@@ -69,7 +69,7 @@ func TestScripts(t *testing.T) {
 //	confirm w/0 | host:a [N] [port=P]
 //	stopresult w/0 [OPERATION]
 //	started w/0 [ORDER] [by=host:b]
-//	exited w/0 [ORDER] [code=N signal=N failure=TEXT lines=TEXT unfit unwell hostfault nouser by=host:b]
+//	exited w/0 [ORDER] [code=N signal=N failure=TEXT lines=TEXT unfit unwell hostfault nouser hostlate by=host:b]
 //	                   [ordered]
 //
 // Commands of operators:

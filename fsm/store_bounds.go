@@ -167,6 +167,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		s.fitsMove(w.Move) &&
 		fits(w.Submitted, 0) &&
 		s.hasValidUserFields(w) &&
+		s.fitsLateHosts(w.LateHosts) &&
 		s.hasValidUpload(w) &&
 		s.fitsElastic(w) &&
 		s.fitsLedger(w.Ledger) &&
@@ -343,6 +344,7 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 		len(rec.Unwell) <= maxText &&
 		len(fittingSurvivors(rec.Survivors)) == len(rec.Survivors) &&
 		s.fitsGPUs(rec.Gpus) &&
+		rec.ExpectedGpus <= maxDevices &&
 		len(rec.ProtoReflect().GetUnknown()) <= MaxName
 	if !ok {
 		return errBounds

@@ -384,9 +384,24 @@ func (s *State) putPlace(w *world, place uint32, h *host) {
 		rec.Devices = h.freeDevices()
 	} else if gpus := int64(to-from) * asks.EachOn(h.rec.Spec).GPUs; gpus > 0 {
 		rec.Devices = s.chooseDevices(h, int(gpus))
+		rec.IsProvisional = s.isProvisionalOn(h)
 	}
 	s.beforePlacesChange(w)
 	s.withdrawRoom(h)
+	s.linkPlace(w, rec, h)
+	s.offerRoom(h)
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Place{Place: rec}})
+}
+
+// replacePlace stores another record for a place, with the same host and as many devices.
+func (s *State) replacePlace(w *world, old, rec *musterv1.PlaceRecord) {
+	if proto.Equal(old, rec) {
+		return
+	}
+	h := s.hostAt(rec.Host)
+	s.worldChanged(w)
+	s.withdrawRoom(h)
+	s.unlinkPlace(w, old, h)
 	s.linkPlace(w, rec, h)
 	s.offerRoom(h)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Place{Place: rec}})

@@ -142,6 +142,7 @@ func (s *State) addNotesOnWorld(r *musterv1.ExplainResponse, w *world) {
 	s.explainWaiting(r, w)
 	s.explainManagers(r, w)
 	s.explainUnixUser(r, w)
+	explainLateHosts(r, w)
 	s.explainSize(r, w)
 	explainPlaces(r, w)
 	s.explainTopology(r, w)
@@ -354,6 +355,13 @@ func (s *State) explainUnixUser(r *musterv1.ExplainResponse, w *world) {
 	}
 	if len(names) > 0 {
 		addNote(r, "it avoids %s, which cannot run programs as the Unix user %s", printNames(names), w.rec.UnixUser)
+	}
+}
+
+// explainLateHosts notes what a machine that has just started still lacks.
+func explainLateHosts(r *musterv1.ExplainResponse, w *world) {
+	if late := w.rec.LateHosts; late != nil {
+		addNote(r, "a host that has just started is not ready for it: %s", late.Reason)
 	}
 }
 

@@ -106,7 +106,8 @@ func (s *State) isHostListed(rights Rights, q *musterv1.HostsRequest, h *host) b
 		return false
 	}
 	if q.GetInTrouble() {
-		return h.closed != noObstacle || len(s.recentFailures(h)) > 0 || h.roomOut().GPUs > 0 || s.slowJobsOf(h) > 0
+		hasFewerGPUs := h.roomOut().GPUs > 0 || h.lacksGPUs()
+		return h.closed != noObstacle || len(s.recentFailures(h)) > 0 || hasFewerGPUs || s.slowJobsOf(h) > 0
 	}
 	return true
 }
@@ -135,6 +136,7 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 		AvoidedBy:       avoiders[h.name],
 		SlowJobs:        s.slowJobsOf(h),
 		Gpus:            s.viewGPUs(r, h),
+		ExpectedGpus:    h.rec.ExpectedGpus,
 		Allowance:       uint32(h.allowance),
 		UsedAllowance:   usedAllowance,
 		UsedSlots:       uint32(h.used.Slots) - usedAllowance,
@@ -312,6 +314,23 @@ func (s *State) UnwellHosts() (hosts []UnwellHost) {
 		}
 	}
 	slices.SortFunc(hosts, func(a, b UnwellHost) int { return cmp.Compare(a.Name, b.Name) })
+	return hosts
+}
+
+// HostWithFewerGPUs is a host that offers fewer GPUs than it did before.
+type HostWithFewerGPUs struct {
+	Name              string
+	Offered, Expected int
+}
+
+// HostsWithFewerGPUs returns those of such hosts that are alive, sorted by name.
+func (s *State) HostsWithFewerGPUs() (hosts []HostWithFewerGPUs) {
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		if h.lacksGPUs() && h.closed != isLostHost {
+			hosts = append(hosts, HostWithFewerGPUs{h.name, len(h.rec.Spec.Devices), int(h.rec.ExpectedGpus)})
+		}
+	}
+	slices.SortFunc(hosts, func(a, b HostWithFewerGPUs) int { return cmp.Compare(a.Name, b.Name) })
 	return hosts
 }
 

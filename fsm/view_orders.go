@@ -186,6 +186,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		Ulimits:      spec.Ulimits,
 
 		// Its supervision and its output.
+		AcceptsLateHost: s.follows(hostsMayBeLate),
 		ProcTimeoutNs:   w.rec.Timeouts.GetProcTimeoutNs(),
 		MaxRestarts:     spec.GetRestart().GetMaxRestarts(),
 		Hang:            spec.GetHang(),

@@ -25,6 +25,7 @@ const (
 	// The host is out of service, so a wait may help.
 	hasGPUsOut
 	hasSurvivor
+	isLate
 	isLost
 	isSetAside
 	isCordoned
@@ -65,6 +66,8 @@ func (p *pass) hindranceOn(w *world, n *node) hindrance {
 		return lacksPath
 	case w.fleesSurvivorOn(n):
 		return hasSurvivor
+	case fsm.IsLateFor(w.Record, n.Record.Number):
+		return isLate
 	case w.placesIn(n, offeredView) == 0:
 		return isTooSmall
 	case state == musterv1.Scheduling_STATE_DRAINING:
@@ -91,6 +94,7 @@ func (w *world) placesIn(n *node, room view) int {
 var hindranceWords = [...]string{
 	hasGPUsOut:          "has GPUs out of service",
 	hasSurvivor:         "still has a process of its last attempt",
+	isLate:              "has just started, and lacks its Unix user or a directory",
 	isLost:              "is lost",
 	isSetAside:          "is set aside",
 	isCordoned:          "is cordoned",

@@ -103,7 +103,7 @@ func (r *Result) misfitOf(w *world) misfit {
 	// A world with some hosts has fitted before, unless it has since learned that hosts lack its user.
 	wasRefused := len(w.Record.HostsWithoutUser) > 0 && w.Record.Spec.Elastic == nil
 	hasFitted := len(w.Places) > 0 && !wasRefused
-	if w.onlyReserved || hasFitted || len(w.lacking) > 0 { // those have better explanations
+	if w.onlyReserved || hasFitted || len(w.lacking) > 0 || w.hasLateHosts() { // those have better explanations
 		return misfit{}
 	}
 	r.mu.Lock()

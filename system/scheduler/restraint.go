@@ -197,6 +197,8 @@ func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 		return 0
 	case !w.isPlain() && (w.fleesSurvivorOn(n) || fsm.LacksUser(w.Record, n.Record.Number)):
 		return 0
+	case !w.isPlain() && fsm.IsLateFor(w.Record, n.Record.Number):
+		return 0
 	case each.GPUs > 0 || n.size.GPUs == 0:
 		return room.Fit(each)
 	}

@@ -149,7 +149,7 @@ func (w *world) deriveDemand() {
 	}
 
 	hasOwnHosts := len(w.Places) > 0 || len(w.Reserved) > 0 || spec.GetReservedOnly() || len(w.required) > 0
-	avoidsHosts := len(w.lacking) > 0 || len(rec.HostsWithoutUser) > 0 || fsm.FledGPU(rec)
+	avoidsHosts := len(w.lacking) > 0 || len(rec.HostsWithoutUser) > 0 || fsm.FledGPU(rec) || w.hasLateHosts()
 	if w.Anew && !hasOwnHosts && !avoidsHosts {
 		w.kind = unique.Make(kind{
 			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.perHost,
@@ -161,6 +161,9 @@ func (w *world) deriveDemand() {
 		w.isOrdinary = w.hasProgram && !hasOwnAdvice && !hasOwnObstacle
 	}
 }
+
+// hasLateHosts reports whether w avoids hosts that have just started.
+func (w *world) hasLateHosts() bool { return len(w.Record.LateHosts.GetHosts()) > 0 }
 
 // kind is all that decides whether a world without hosts fits, and whom it may preempt.
 type kind struct {
@@ -340,5 +343,5 @@ func (w *world) runsAs(o *world) bool {
 		return false
 	}
 	samePreemption := (w.Record.Preemption == nil) == (o.Record.Preemption == nil)
-	return w.endNs == o.endNs && w.priority == o.priority && samePreemption
+	return w.endNs == o.endNs && w.priority == o.priority && samePreemption && w.hasLateHosts() == o.hasLateHosts()
 }

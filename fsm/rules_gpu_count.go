@@ -1,0 +1,53 @@
+package fsm
+
+import (
+	"fmt"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A host of the pool that returns with fewer GPUs than before has a late driver, or has lost
+// hardware. It gets work as usual, and HostRecord.expected_gpus keeps the earlier number for an
+// alarm. That ends when the host joins with as many GPUs again, or when an operator uncordons it.
+//
+// The cluster forgets a sound host when it leaves, as it does for a reboot. So the agent brings the
+// earlier number in its next join. From then on the cluster remembers it, also while the host is
+// away.
+//
+// For example, a host with 8 GPUs returns with 0, and then joins again with 7: 8 are expected. After
+// an uncordon, a join with 7 raises no alarm.
+//
+// Script in testdata: hosts_fewer_gpus.txt.
+
+// expectedGPUs returns HostRecord.expected_gpus after a join. earlier is the record that the join
+// replaces, and may be nil.
+func (s *State) expectedGPUs(earlier *musterv1.HostRecord, j *musterv1.JoinRequest) uint32 {
+	if !s.follows(missingGPUsAreNoted) || len(j.Host.Worlds) > 0 {
+		return 0
+	}
+	offeredBefore := uint32(len(earlier.GetSpec().GetDevices()))
+	expected := max(earlier.GetExpectedGpus(), offeredBefore, min(j.FormerGpus, maxDevices))
+	if expected <= uint32(len(j.Host.Devices)) {
+		return 0
+	}
+	return expected
+}
+
+// lacksGPUs reports whether h offers fewer GPUs than before.
+func (h *host) lacksGPUs() bool { return h.rec.ExpectedGpus > 0 }
+
+// emitMissingGPUs emits an event if a host that has joined lacks GPUs.
+func (s *State) emitMissingGPUs(h *host) {
+	if h.lacksGPUs() {
+		text := fmt.Sprintf("offers %d of its %s", len(h.rec.Spec.Devices), plural(h.rec.ExpectedGpus, "GPU"))
+		s.emitHost(h, musterv1.Event_KIND_GPU, text)
+	}
+}
+
+// acceptMissingGPUs takes the present GPUs of h as all that it has.
+func (s *State) acceptMissingGPUs(h *host) {
+	if h.lacksGPUs() {
+		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.ExpectedGpus = 0 })
+		s.armForgetHost(h) // A host that is away was kept for longer.
+	}
+}
