@@ -21,6 +21,11 @@ var ErrUnwell = errors.New("the host cannot start programs")
 // another host, and this one stays open for other worlds.
 var ErrNoUser = errors.New("the host lacks the Unix user")
 
+// ErrHostIsLate says that a machine has just started, and still lacks the Unix user or a directory
+// of a world. That world waits or gets another host, and this one stays open for other worlds. Use
+// it only for an order with AcceptsLateHost.
+var ErrHostIsLate = errors.New("the host is not ready for the world yet")
+
 // ErrRegistry says that the registry of an image keeps failing. That is neither the fault of the
 // program nor of the host. A world with a restart policy tries again, and uses no restart.
 var ErrRegistry = errors.New("the registry keeps failing")
@@ -66,6 +71,7 @@ const couldNotStart = 127
 // refusal returns the exit of a run that is not started. h.mu must be held.
 func (h *hosting) refusal(r *Rank, err error) *musterv1.Exit {
 	exit := &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit), NoUser: errors.Is(err, ErrNoUser)}
+	exit.HostIsLate = errors.Is(err, ErrHostIsLate)
 	exit.RegistryFailed = errors.Is(err, ErrRegistry)
 	if errors.Is(err, ErrUnwell) {
 		if r.Order.GetPrivate() { // all readers of the host see this reason, which may name the job's files

@@ -69,7 +69,7 @@ func (m *Member) SetGPUs(boot string, gpus []*musterv1.GPU) {
 			inventory = append(inventory, &musterv1.GPU{
 				Device: g.Device, Uuid: gpuText(g.Uuid), PciAddress: gpuText(g.PciAddress), Model: gpuText(g.Model),
 				Outsider: gpuText(g.Outsider), Avoided: g.Avoided,
-				Driver: g.Driver, Split: g.Split, Memory: sendableMemory(g.Memory),
+				Driver: g.Driver, Split: g.Split, Memory: sendableMemory(g.Memory), Locality: sendableLocality(g.Locality),
 			})
 		}
 	}
@@ -97,6 +97,14 @@ func sendableMemory(memory *musterv1.GPUMemory) *musterv1.GPUMemory {
 		sendable.Out = &musterv1.GPUFault{Kind: f.Kind, Xid: f.Xid, AtUnixMs: f.AtUnixMs}
 	}
 	return sendable
+}
+
+// sendableLocality returns a copy of a position that a leader accepts. where may be nil.
+func sendableLocality(where *musterv1.GPULocality) *musterv1.GPULocality {
+	if where == nil {
+		return nil
+	}
+	return &musterv1.GPULocality{Socket: where.Socket, NumaNode: where.NumaNode, PciePath: gpuText(where.PciePath)}
 }
 
 // dropRememberedNews drops the committed news of the GPUs whose memory the next inventory changes.
@@ -212,6 +220,9 @@ func (s *session) sendGPUs(runs []*musterv1.HeldRank) {
 		if s.rules < gpuLocalityRules {
 			omitLocalities(report)
 		}
+		if s.rules < gpuFabricRules {
+			omitFabric(report)
+		}
 		seq := s.gpus.sent
 		s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Gpus{Gpus: report}}, func() {
 			l.commit(seq)
@@ -230,7 +241,7 @@ func (l *gpuLane) followRules(rules uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reaches := func(version uint32) bool { return l.rules != 0 && l.rules < version && rules >= version }
-	isUpgrade := reaches(gpuDriverRules) || reaches(gpuLocalityRules)
+	isUpgrade := reaches(gpuDriverRules) || reaches(gpuLocalityRules) || reaches(gpuFabricRules)
 	if isUpgrade && len(l.inventory) > 0 {
 		l.seq++
 		l.described = l.seq
@@ -246,6 +257,20 @@ func omitLocalities(report *musterv1.GPUReport) {
 	for i, g := range report.Gpus {
 		report.Gpus[i] = proto.CloneOf(g)
 		report.Gpus[i].Locality = nil
+	}
+}
+
+// gpuFabricRules is the first version of the rules that knows GPU_DRIVER_FABRIC_NOT_READY.
+const gpuFabricRules = 7
+
+// omitFabric reports a fabric that is not ready as a missing driver, which closes the GPUs too.
+func omitFabric(report *musterv1.GPUReport) {
+	report.Gpus = slices.Clone(report.Gpus) // the lane shares the list and its elements
+	for i, g := range report.Gpus {
+		if g.Driver == musterv1.GPU_DRIVER_FABRIC_NOT_READY {
+			report.Gpus[i] = proto.CloneOf(g)
+			report.Gpus[i].Driver = musterv1.GPU_DRIVER_MISSING
+		}
 	}
 }
 

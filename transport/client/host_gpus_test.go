@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/version"
@@ -97,4 +98,21 @@ func TestSetGPUs_AnEmptyInventoryIsSentAfterEachJoin(t *testing.T) {
 		m.SetGPUs("boot", nil)
 		require.Nil(t, l.next(&pace, host, time.Now(), false))
 	}
+}
+
+func TestSetGPUs_KeepsEachFieldUnderTheNewestRules(t *testing.T) {
+	gpu := &musterv1.GPU{
+		Device: "0", Uuid: "u", PciAddress: "p", Model: "m", Outsider: "o", Avoided: true, Split: true,
+		Driver: musterv1.GPU_DRIVER_FABRIC_NOT_READY, Memory: &musterv1.GPUMemory{Faults: 1},
+		Locality: &musterv1.GPULocality{Socket: new(uint32(1)), NumaNode: new(uint32(2)), PciePath: "0000/15"},
+	}
+	m := &Member{host: &hosting{}, cfg: MemberConfig{Offer: &musterv1.HostSpec{Devices: []string{"0"}}}}
+	m.SetGPUs("boot", []*musterv1.GPU{gpu})
+	report := m.host.gpus.next(&gpuPace{}, nil, time.Now(), false)
+	require.True(t, proto.Equal(gpu, report.Gpus[0]), "%v", report)
+
+	omitFabric(report)
+	needed, field := version.Needed(report)
+	require.Less(t, needed, uint32(gpuFabricRules), field)
+	require.Equal(t, musterv1.GPU_DRIVER_MISSING, report.Gpus[0].Driver)
 }

@@ -56,6 +56,10 @@ type MemberConfig struct {
 	// Offer is what a host offers. Its slots are required. A host gets ranks of a world without a
 	// program only if Offer.Worlds names that world.
 	Offer *musterv1.HostSpec
+	// FormerGPUs is the number of devices that the previous agent of this machine offered. If Offer has
+	// fewer, the cluster raises an alarm. It applies only to the first join, and rules before version
+	// 7 ignore it.
+	FormerGPUs int
 	// Check checks a host after HostHandler.Accept and before the rank is started; nil = none. It is
 	// called on a goroutine of its own, so it holds up no other order. Its error counts as one of
 	// Accept. ctx ends with the member.
@@ -211,7 +215,14 @@ func (c *Client) Join(ctx context.Context, cfg MemberConfig) (*Member, error) {
 	}
 	req := cfg.request()
 	req.Resumes = cfg.Resumed != nil
+	if cfg.FormerGPUs > len(cfg.Offer.GetDevices()) {
+		req.FormerGpus = uint32(cfg.FormerGPUs)
+	}
 	first, err := c.join(ctx, call{op: "join"}, req)
+	if req.FormerGpus != 0 && RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
+		req.FormerGpus = 0
+		first, err = c.join(ctx, call{op: "join"}, req)
+	}
 	if err != nil {
 		c.members.Done()
 		return nil, err

@@ -150,7 +150,7 @@ func fieldsOfRole(q *musterv1.JoinRequest) error {
 	case q.GetMode() != musterv1.Mode_MODE_UNSPECIFIED && q.GetMode() != musterv1.Mode_MODE_MANAGED_BY_SYSTEM:
 		return Invalid("mode", "%v: hosts are always managed by the system", q.GetMode())
 	}
-	return hostSpec(q.GetHost())
+	return cmp.Or(hostSpec(q.GetHost()), atMost("former_gpus", q.GetFormerGpus(), maxDevices))
 }
 
 // hostSpec checks what a host offers.
