@@ -40,6 +40,9 @@ func TakeSystemd() *Systemd {
 	return s
 }
 
+// IsService reports whether systemd has started this process, and awaits its notifications.
+func (s *Systemd) IsService() bool { return s.socket != "" }
+
 // Supervise reports that the service has started, and later that ctx has ended. It feeds the
 // watchdog for as long as status returns, so status should take the locks that the service needs.
 // Readiness and the watchdog ignore other machines, since a restart cannot bring back a quorum.

@@ -119,6 +119,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 	add("damage", s.Name, n.raft.DamageNotices()...)
 	add("expiry", "", n.expiryAlarms()...) // identities of hosts that expire soon
 	add("host", "", n.unwellAlarms()...)   // hosts that cannot start programs
+	add("host", "", n.missingGPUAlarms()...)
 	add("host", "", n.system.CloneAlarms()...)
 	add("uploads", "", n.uploadAlarms()...)
 	add("saves", s.Name, n.saveAlarms()...)

@@ -123,7 +123,8 @@ func hostReason(h *musterv1.HostView) string {
 		reason = strings.TrimPrefix(reason+"; avoided by "+strings.Join(arrays, ", ")+", whose tasks only fail here", "; ")
 	}
 	slow := fmt.Sprintf("was the slow host of %d jobs within a week", h.GetSlowJobs())
-	return joinGiven("; ", reason, textIf(h.GetSlowJobs() > 0, slow))
+	fewerGPUs := fmt.Sprintf("has fewer GPUs than before: %d of %d", len(h.GetSpec().GetDevices()), h.GetExpectedGpus())
+	return joinGiven("; ", reason, textIf(h.GetExpectedGpus() > 0, fewerGPUs), textIf(h.GetSlowJobs() > 0, slow))
 }
 
 // imagesText returns whether a host runs images, and why not.

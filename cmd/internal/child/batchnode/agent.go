@@ -72,6 +72,8 @@ type Node struct {
 	RunsImages    bool `json:",omitempty"`
 	// Partition is the host's label of that name.
 	Partition string `json:",omitempty"`
+	// GPUPositions has the position of each of the job's GPUs; empty if any is unknown.
+	GPUPositions []*musterv1.GPULocality `json:",omitempty"`
 	// Only the head has the start and the end of the attempt, so that all nodes name the same times.
 	// They are seconds since 1970, or 0 if unknown.
 	StartTime, EndTime int64 `json:",omitempty"`

@@ -90,6 +90,9 @@ func (h *head) runScript(command []string) (Status, error) {
 	}
 	h.links = links
 	h.room = newRoom(nodes)
+	for i := range nodes { // only the room needs them, and each worker and each srun gets this list
+		nodes[i].GPUPositions = nil
+	}
 	if err := h.open(nodes); err != nil {
 		return Status{}, fmt.Errorf("%v", err)
 	}

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"muster/cmd/internal/slurm"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
 )
 
 // A step that asks for GPUs, --exact or --exclusive holds its share of each of its nodes, and waits
@@ -18,7 +20,8 @@ import (
 // in the background spread over the job, as they do under Slurm.
 //
 // A step avoids GPUs that are out of service, and waits for sound ones. Only if its nodes have too
-// few of those does it get the others, with a warning.
+// few of those does it get the others, with a warning. Among equally good GPUs, it gets those that
+// are closest to each other.
 
 // maxStepsOfNode bounds the steps that run on a node at once, since each costs it threads and open
 // files. Further steps wait, even if they overlap.
@@ -35,10 +38,11 @@ type room struct {
 }
 
 type nodeRoom struct {
-	free    slurm.Share
-	heldGPU []bool
-	gpusOut GPUSet
-	steps   int
+	free      slurm.Share
+	heldGPU   []bool
+	positions []*musterv1.GPULocality // of each GPU; nil elements are unknown
+	gpusOut   GPUSet
+	steps     int
 }
 
 // A GPUSet has bit i set for the job's GPU with the index i on a node.
@@ -63,7 +67,9 @@ func (n *nodeRoom) soundGPUs() (all, free int) {
 func newRoom(nodes []Node) *room {
 	r := &room{changed: make(chan struct{})}
 	for _, n := range nodes {
-		r.nodes = append(r.nodes, nodeRoom{free: n.Room, heldGPU: make([]bool, n.Room.GPUs)})
+		positions := make([]*musterv1.GPULocality, n.Room.GPUs)
+		copy(positions, n.GPUPositions)
+		r.nodes = append(r.nodes, nodeRoom{free: n.Room, heldGPU: make([]bool, n.Room.GPUs), positions: positions})
 	}
 	return r
 }
@@ -139,10 +145,14 @@ func (n *nodeRoom) chooseGPUs(count int, overlaps bool) (chosen []int) {
 		if wanted.isHeld && !overlaps {
 			continue
 		}
+		var candidates []int
 		for gpu, isHeld := range n.heldGPU {
-			if wanted == (kind{n.gpusOut.has(gpu), isHeld}) && len(chosen) < count {
-				chosen = append(chosen, gpu)
+			if wanted == (kind{n.gpusOut.has(gpu), isHeld}) {
+				candidates = append(candidates, gpu)
 			}
+		}
+		if taken := min(count-len(chosen), len(candidates)); taken > 0 {
+			chosen = append(chosen, fsm.ClosestGPUs(n.positions, candidates, taken)...)
 		}
 	}
 	slices.Sort(chosen)

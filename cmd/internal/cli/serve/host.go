@@ -15,6 +15,7 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/parse"
 )
@@ -157,9 +158,11 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	// After an upgrade by SIGHUP, this process still has the exec sessions and the children of the
 	// previous agent. Both must be taken over before it starts any child.
 	inherited := agent.Inherit()
-	if os.Getenv(replacedVariable) != "" {
+	replaced := os.Getenv(replacedVariable)
+	if replaced != "" {
 		keeper.ReapInherited()
 	}
+	knownGPUs := gpu.Nodes() // This comes before the offer, so that no later GPU is missed.
 	hangups := catchHangups(!f.isReserved())
 	service := daemon.TakeSystemd()
 	// The flags are checked first, so that a wrong one does not use up an invitation.
@@ -186,6 +189,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	cfg.Client = muster
 	cfg.Insecure = c.Access.Insecure
 	cfg.Inherited = inherited
+	cfg.GraceEnd = endOfBootGrace(state, service, replaced)
 	if err := f.isolatePrograms(c, &cfg); err != nil {
 		return err
 	}
@@ -197,11 +201,14 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	stopSupervising := service.Supervise(ctx, cfg.Logger, running.Status)
 	defer stopSupervising()
 	go daemon.TuneGarbage(ctx, daemon.AgentGarbage)
+	if f.devices != "none" {
+		go reloadForNewGPUs(ctx, knownGPUs, running, hangups, cfg.Logger)
+	}
 	go func() {
 		runtime.LockOSThread() // the next agent and its programs inherit the timer slack of this thread
 		defer runtime.UnlockOSThread()
 		restoreTimers()
-		replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
+		replaceOnHangup(ctx, hangups, running, service, cfg.GraceEnd, cfg.Logger)
 	}()
 	return running.Run(ctx, daemon.SecondInterrupt())
 }

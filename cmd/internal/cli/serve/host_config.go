@@ -67,6 +67,7 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	cfg.TakeOver = f.takeOver
 	cfg.Stay = f.stay
 	cfg.Offer = f.offer()
+	cfg.AskedDevices = f.askedDevices()
 	if cfg.Offer.Slots > maxSlots {
 		return cfg, parse.Usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)
 	}
@@ -176,15 +177,20 @@ func resolveDir(flag, given string) (string, error) {
 // maxSlots is the greatest number of ranks that a host may run at once.
 const maxSlots = 4096
 
+// askedDevices returns the devices that --devices lists by name.
+func (f *hostFlags) askedDevices() []string {
+	if f.devices == "auto" || f.devices == "none" {
+		return nil
+	}
+	return hardware.ParseDevices(f.devices)
+}
+
 // offer returns what this host offers.
 func (f *hostFlags) offer() *musterv1.HostSpec {
-	offer := &musterv1.HostSpec{Slots: f.slots, Devices: hardware.ParseDevices(f.devices)}
+	offer := &musterv1.HostSpec{Slots: f.slots, Devices: f.presentDevices(f.askedDevices())}
 	offer.MilliCpus, offer.MemoryBytes = uint32(f.cpus), uint64(f.memory)
-	switch f.devices {
-	case "auto":
+	if f.devices == "auto" {
 		offer.Devices = hardware.Devices()
-	case "none":
-		offer.Devices = nil
 	}
 	for _, world := range f.worlds {
 		offer.Worlds = append(offer.Worlds, &musterv1.ReservedWorld{World: world})

@@ -23,6 +23,7 @@ import (
 
 // replacedVariable is set if this agent has replaced an earlier one in its process. The earlier
 // agent left SIGHUP ignored, so that a second signal cannot end the process before catchHangups.
+// The value is the end of the boot grace, which a replacement must not renew.
 const replacedVariable = "MUSTER_AGENT_REPLACED"
 
 // catchHangups returns a channel that receives SIGHUP. A host of the pool needs the signal for
@@ -41,7 +42,9 @@ func catchHangups(servesPool bool) chan os.Signal {
 
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
 // the ranks. A SIGHUP that arrives during a shutdown causes no upgrade.
-func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
+func replaceOnHangup(
+	ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, graceEnd time.Duration, log hclog.Logger,
+) {
 	binary, err := os.Executable() // This comes first, since a file that was replaced has no path.
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)
@@ -62,7 +65,7 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 		// End this agent's helper processes, and freeze the commands of `muster exec` for the next one.
 		running.Release()
 		commandVariables, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
-		env := slices.Concat(os.Environ(), service.Variables, commandVariables, []string{replacedVariable + "=yes"})
+		env := slices.Concat(os.Environ(), service.Variables, commandVariables, []string{replacedVariable + "=" + graceEnd.String()})
 		err := syscall.Exec(binary, os.Args, env) // It returns only if it fails.
 		takeBack()
 		signal.Notify(hangups, syscall.SIGHUP)

@@ -54,12 +54,15 @@ type checked struct {
 
 // needsCheck reports whether checkRank has anything to do for an order.
 func (a *Agent) needsCheck(order *musterv1.SpawnOrder) bool {
-	return a.cfg.Check != "" || order.GetUnixUser() != "" || a.users.fallsBackByName(order)
+	return a.cfg.Check != "" || order.GetUnixUser() != "" || a.users.fallsBackByName(order) || a.mayBeLateFor(order)
 }
 
-// checkRank looks up the Unix user of a rank, and runs the host's --check if there is one.
+// checkRank looks up the Unix user and the paths of a rank, and runs the host's --check if there is one.
 func (a *Agent) checkRank(ctx context.Context, rank *client.Rank) error {
-	if err := a.checkUser(ctx, rank); err != nil || a.cfg.Check == "" {
+	if err := a.checkUser(ctx, rank); err != nil {
+		return err
+	}
+	if err := a.checkPaths(rank); err != nil || a.cfg.Check == "" {
 		return err
 	}
 	return a.checks.check(ctx, a.cfg.Check, rank, a.logOf)
@@ -162,7 +165,11 @@ func (a *Agent) checkUser(ctx context.Context, rank *client.Rank) error {
 	if name == "" || a.cfg.OwnUser {
 		return nil
 	}
-	_, err := usableUser(a.users.accounts.Refresh(ctx, name))
+	u, err := a.users.accounts.Refresh(ctx, name)
+	if machine.MayAppear(err) && a.mayBeLateFor(rank.Order) && ctx.Err() == nil {
+		return a.refuseAsLate(rank, err)
+	}
+	_, err = usableUser(u, err)
 	if errors.Is(err, client.ErrUnwell) && ctx.Err() == nil {
 		return a.blameHost(rank, err)
 	}

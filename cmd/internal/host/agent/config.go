@@ -59,6 +59,11 @@ type Config struct {
 	Check string
 	// CheckEvery is the time between two checks of an idle host; 0 = never.
 	CheckEvery time.Duration
+	// GraceEnd is the machine's uptime until which a missing user or directory only delays a rank: see
+	// boot_grace.go. 0 = no grace.
+	GraceEnd time.Duration
+	// AskedDevices are the devices that the operator has listed, of which Offer may lack some.
+	AskedDevices []string
 	// GPUs says how the devices are observed.
 	GPUs gpu.Options
 	// NoGPUMonitor leaves the devices unobserved, and NoScratch gives worlds no TMPDIR of their own.

@@ -46,6 +46,7 @@
 //	features.go, address*.go   its offer to the cluster, its address, and its interface for Gloo
 //	contact.go                 the log entries about a cluster that is silent or refuses it
 //	fitness.go                 sets the host aside while it cannot start ranks
+//	boot_grace.go              lets ranks wait for users and mounts that are late after a boot
 //	prepare.go                 keeps keepers and directories ready
 //	gpus.go, images_host.go    its GPUs, and its containers apart from any run
 //	shutdown.go                stops the programs, and leaves the cluster

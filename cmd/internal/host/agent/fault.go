@@ -16,6 +16,7 @@ import (
 //	the check has failed                                     unfitError    the host is cordoned
 //	the host lacks space, a directory, a port or a process   unwellError   the host is set aside
 //	the host lacks the Unix user of the world                noUserError   the world moves
+//	it lacks that user or a directory just after a boot      lateError     the world waits or moves
 //	the host was shut down, or has lost the keeper           Exit.Lost     no restart is counted
 //	the cluster has asked for the end                        Exit.Ordered  likewise, across a restore
 //

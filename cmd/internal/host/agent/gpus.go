@@ -62,6 +62,22 @@ func (a *Agent) gpuVerdicts(ctx context.Context) ([]*musterv1.GPUState, error) {
 	return answer.Hosts[0].Gpus, nil
 }
 
+// positionsOf returns the position of each device in the machine; nil if any is unknown.
+func (a *Agent) positionsOf(devices []string) (positions []*musterv1.GPULocality) {
+	for _, device := range devices {
+		where := a.gpus.Locality(device)
+		if where == nil {
+			return nil
+		}
+		positions = append(positions, where)
+	}
+	return positions
+}
+
+// MayTakeNewGPUs reports whether an agent that replaces this one could offer the GPUs that have
+// appeared. It could not while a rank has a GPU whose number they would change.
+func (a *Agent) MayTakeNewGPUs() bool { return a.gpus.KeepsNumbers(a.heldDevices()) }
+
 func (a *Agent) checkHost(ctx context.Context) error {
 	if a.cfg.Check == "" {
 		return nil

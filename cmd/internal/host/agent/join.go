@@ -133,6 +133,7 @@ func (a *Agent) memberConfig(last statedir.LastJoin) client.MemberConfig {
 		Keepers:    func() int { return len(a.all()) + a.machine.Keepers().Ready() },
 		Host:       cautious{a}, // delays ranks until leftover programs have ended
 		Offer:      a.offer(),
+		FormerGPUs: last.GPUs,
 		Resumed:    append([]*musterv1.Order{}, a.orders...),
 		OnRejoin:   a.noteRejoin,
 		Check:      a.checkRank,
@@ -146,7 +147,9 @@ func (a *Agent) memberConfig(last statedir.LastJoin) client.MemberConfig {
 
 // noteJoin stores and logs that the cluster has accepted this host under a name.
 func (a *Agent) noteJoin(m *client.Member, name string) {
-	a.cfg.State.NoteJoin(name, a.cfg.Client.Servers())
+	a.cfg.State.NoteJoin(statedir.LastJoin{
+		Name: name, Servers: a.cfg.Client.Servers(), GPUs: len(a.cfg.Offer.GetDevices()), AskedDevices: a.cfg.AskedDevices,
+	})
 	a.contact.waitFor("")
 	a.log.Info("joined", "host", name, "incarnation", m.Incarnation())
 }

@@ -138,6 +138,7 @@ func nodeConfig(s *rankStart) batchnode.Config {
 		Container:  s.container,
 		Secrets:    rankenv.SecretNames(order.GetExec()),
 	}
+	cfg.Own.GPUPositions = a.positionsOf(order.GetDevices())
 	cfg.Own.Partition = a.cfg.Labels[slurm.PartitionLabel]
 	if order.GetHang() != nil {
 		cfg.DutyFile = dutyFileOf(progress)

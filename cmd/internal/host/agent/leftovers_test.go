@@ -7,6 +7,7 @@ import (
 
 	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -28,7 +29,7 @@ func TestLeftover_WhoseItIs(t *testing.T) {
 		state := openStateDir(t)
 		require.NoError(t, state.Keep(&client.Rank{Number: 7, Order: o}))
 		if host != "" {
-			state.NoteJoin(host, nil)
+			state.NoteJoin(statedir.LastJoin{Name: host})
 		}
 		return state.RankDir(7)
 	}

@@ -6,7 +6,8 @@
 //	kernel_log.go  follows the kernel's log, whose records record.go parses
 //	poll.go        takes readings through smi.go and amd.go, and matches them to GPUs
 //	faults.go      turns readings into faults and returns
-//	driver.go      trouble of the driver as a whole, and GPUs that MIG has split
+//	driver.go      trouble of the driver or the fabric, and GPUs that MIG has split
+//	late.go        notices GPUs whose nodes appear after the agent has started
 //	memory.go      keeps the cluster's verdicts on the disk, for a cluster that has lost them
 //	outsiders.go   finds processes that Muster has not started
 //

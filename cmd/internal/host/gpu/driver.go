@@ -11,6 +11,9 @@ import (
 // If the driver serves no new process, no GPU of the host is usable. Only a clear answer of
 // nvidia-smi proves such trouble. A query that hangs or fails in another way changes nothing, and
 // without nvidia-smi the driver counts as working.
+//
+// On a board with NVSwitch, nvidia-smi lists the GPUs before they have registered with the fabric,
+// but CUDA cannot start until then. That counts as trouble of the driver, too.
 
 type driverTrouble = musterv1.GPU_Driver
 
@@ -19,6 +22,7 @@ const (
 	driverMissing     = musterv1.GPU_DRIVER_MISSING
 	driverMismatched  = musterv1.GPU_DRIVER_MISMATCHED
 	driverNeedsReboot = musterv1.GPU_DRIVER_NEEDS_REBOOT
+	fabricNotReady    = musterv1.GPU_DRIVER_FABRIC_NOT_READY
 )
 
 // These are exit codes of nvidia-smi.
@@ -41,22 +45,52 @@ func driverTroubleOf(code int, out string) driverTrouble {
 	}
 }
 
+// awaitsFabric reads the fields fabric.state and fabric.status of a GPU. Both are empty for an older
+// driver, and have a placeholder for a GPU without a fabric or with a fault of its own.
+func awaitsFabric(state, status string) bool {
+	switch state {
+	case "Not Started", "In Progress":
+		return true
+	case "Completed": // the registration has ended, and the status is its result
+		return !slices.Contains([]string{"Success", "", "N/A", "Not Supported", "GPU requires reset"}, strings.Trim(status, "[]"))
+	}
+	return false
+}
+
+// troubleOf returns what an answer shows of the driver, whose trouble so far is present.
+func troubleOf(a answer, present driverTrouble) driverTrouble {
+	switch {
+	case a.unasked: // polling is off, or nvidia-smi is missing
+		return driverWorks
+	case a.driver != driverWorks:
+		return a.driver
+	case len(a.readings) == 0, a.isBasic && present == fabricNotReady:
+		return present // the answer proves nothing
+	case slices.ContainsFunc(a.readings, func(r reading) bool { return r.awaitsFabric }):
+		return fabricNotReady
+	}
+	return driverWorks
+}
+
 // updateDriver stores what a poll shows of the driver, and reports whether its trouble is new. A
 // host that lives for one job has no other GPUs to turn to, so it stores nothing. m.mu must be
 // held.
 func (m *Monitor) updateDriver(a answer) (isNew bool) {
-	works := a.unasked || len(a.readings) > 0 // unasked: polling is off, or nvidia-smi is missing
-	if works {
+	trouble := troubleOf(a, m.state.Driver)
+	hasAnswered := a.unasked || len(a.readings) > 0
+	if hasAnswered && trouble == driverWorks {
 		m.driverSeen = time.Now()
 	}
-	isClear := works || a.driver != driverWorks
-	if !isClear || a.driver == m.state.Driver || m.cfg.isTransient() {
+	if trouble == fabricNotReady {
+		m.warn("CUDA cannot start, since the NVSwitch fabric is not ready; start nvidia-fabricmanager, or read its log")
+	}
+	if trouble == m.state.Driver || m.cfg.isTransient() {
 		return false
 	}
 	isNew = m.state.Driver == driverWorks
-	m.state.Driver = a.driver
+	m.state.Driver = trouble
 	m.changed.send()
-	if works {
+	if trouble == driverWorks {
 		m.cfg.Logger.Info("the driver of the GPUs works again")
 	}
 	return isNew

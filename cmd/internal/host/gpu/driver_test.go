@@ -141,3 +141,44 @@ func TestMemory_FollowsTheClusterAndOutlastsAReboot(t *testing.T) {
 		require.Nil(t, h.gpus[1].Memory, "the GPU was replaced")
 	})
 }
+
+func TestFabric_OnlyAnUnfinishedOrFailedRegistrationClosesTheGPUs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := polledHost(t)
+		for _, c := range []struct {
+			state, status, news string
+			want                driverTrouble
+		}{
+			{"N/A", "N/A", "", driverWorks},
+			{"Not Supported", "Success", "", driverWorks},
+			{"Not Started", "N/A", allLackDriver, fabricNotReady},
+			{"In Progress", "[N/A]", "", fabricNotReady},
+			{"Completed", "Success", "", driverWorks},
+			{"Completed", "[Not Supported]", "", driverWorks},
+			{"Completed", "Unknown Error", allLackDriver, fabricNotReady},
+		} {
+			h.Set(1, fabricStateField, c.state)
+			h.Set(1, fabricStatusField, c.status)
+			h.reports(c.news)
+			require.Equal(t, c.want, h.gpus[0].Driver, c)
+		}
+
+		// An answer without these fields does not open the GPUs.
+		h.Before(`case $1 in *fabric*) exit 255 ;; esac`)
+		h.reports("")
+		require.Equal(t, fabricNotReady, h.gpus[0].Driver)
+	})
+}
+
+func TestFabric_AnOlderDriverLacksTheFields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t)
+		h.Before(`for f in fabric.state fabric.status; do
+			case $1 in *$f*) echo "Field \"$f\" is not a valid field to query."; exit 2 ;; esac
+		done`)
+		h.reports(allPresent)
+		require.Equal(t, driverWorks, h.gpus[0].Driver)
+		h.Set(2, failureField, "Yes") // the other fields are still read
+		h.reports("2 NEEDS_REPAIR")
+	})
+}

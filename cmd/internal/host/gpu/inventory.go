@@ -124,6 +124,7 @@ func (m *Monitor) learn(found identity) {
 	if c := m.cardAt(found.Address); c != nil {
 		c.UUID = cmp.Or(c.UUID, found.UUID)
 		c.Model = cmp.Or(c.Model, found.Model)
+		c.Node = cmp.Or(c.Node, found.Node)
 	} else if isValid && m.cardNumbered(found.Index) == nil {
 		m.state.Cards = append(m.state.Cards, &card{identity: found, Errors: Unknown, Due: present, Unseen: true})
 		m.changed.send()

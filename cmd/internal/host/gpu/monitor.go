@@ -77,6 +77,11 @@ type state struct {
 	Memories         map[string]memory // by card.key
 }
 
+// wasPolled reports whether a poll of this boot has listed a GPU.
+func (s state) wasPolled() bool {
+	return slices.ContainsFunc(s.Cards, func(c *card) bool { return !c.Unseen })
+}
+
 // Monitor observes the GPUs of a host. It is safe for concurrent use. A host without GPUs has a nil
 // Monitor, which all exported methods accept.
 type Monitor struct {
@@ -152,6 +157,7 @@ func newMonitor(cfg Config) *Monitor {
 			HadDriverTrouble: m.state.HadDriverTrouble, Memories: m.state.Memories,
 		}
 	}
+	m.state.forgetOutdatedCards(nvidiaCards())
 	return m
 }
 
@@ -163,7 +169,14 @@ func (m *Monitor) Run(ctx context.Context, cluster Cluster) {
 	}
 	next := m.snapshot()
 	m.cluster = cluster
-	if !next.hasUnplacedFault() { // a remembered fault must wait until a poll has listed its GPU
+	// The first inventory lets ranks start. So it waits for the first poll of a boot, which shows the
+	// state of the driver and the fabric, and ends within smi.timeout.
+	awaitsPoll := !m.cfg.isTransient() && !next.wasPolled()
+	switch {
+	case next.hasUnplacedFault(): // a remembered fault must wait until a poll has listed its GPU
+	case awaitsPoll:
+		defer time.AfterFunc(m.smi.timeout, m.sendInventory).Stop() // for an nvidia-smi that outlives SIGKILL
+	default:
 		m.sendInventory()
 	}
 	close(m.attached)

@@ -464,16 +464,24 @@ func TestAMD(t *testing.T) {
 	require.Equal(t, "0 LOST", news())
 }
 
-// After a reboot, an inventory without the remembered fault would let ranks start on its GPU.
+// The first inventory lets ranks start, so it waits for the first poll of a boot. If that hangs, an
+// inventory without a remembered fault would let ranks start on its GPU.
 func TestMonitor_AFaultDelaysAnEmptyInventory(t *testing.T) {
 	for stored, wantsInventory := range map[kind]bool{sound: true, needsReset: false} {
-		m := newMonitor(testConfig("0"))
-		m.state.Memories = map[string]memory{"GPU-a": {Faults: 1, Kind: stored}}
-		untouched := []*musterv1.GPU{{}}
-		cluster := &recorder{gpus: untouched}
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		m.Run(ctx, cluster)
-		require.Equal(t, wantsInventory, len(cluster.gpus) == 0)
+		synctest.Test(t, func(t *testing.T) {
+			m := newMonitor(testConfig("0"))
+			m.state.Memories = map[string]memory{"GPU-a": {Faults: 1, Kind: stored}}
+			untouched := []*musterv1.GPU{{}}
+			cluster := &recorder{gpus: untouched}
+			hasInventoryAfter := func(wait time.Duration) bool {
+				<-time.After(wait)
+				m.mu.Lock()
+				defer m.mu.Unlock()
+				return len(cluster.gpus) == 0
+			}
+			go m.Run(t.Context(), cluster)
+			require.False(t, hasInventoryAfter(m.smi.timeout-time.Second))
+			require.Equal(t, wantsInventory, hasInventoryAfter(time.Hour))
+		})
 	}
 }

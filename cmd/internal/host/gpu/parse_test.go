@@ -13,7 +13,7 @@ const (
 	verdictText = "NVRM: Xid (PCI:0000:1a:00): 154, GPU recovery action changed from 0x4 (Drain and Reset) to "
 	linkText    = "4,1,2,-;NVRM: Xid (PCI:0000:1a:00): 149, "
 	amdText     = "3,1,2,-;amdgpu 0000:4e:00.0: "
-	soundLine   = "0, GPU-ab, 00000000:1A:00.0, NVIDIA L4, 37, 2, 23034, 0, No, No, None, [N/A]\n"
+	soundLine   = "0, GPU-ab, 00000000:1A:00.0, NVIDIA L4, 37, 2, 23034, 0, No, No, None, [N/A], [N/A], [N/A]\n"
 )
 
 var records = map[string]string{
@@ -85,7 +85,8 @@ func FuzzParseRecord(f *testing.F) {
 }
 
 func TestParseAnswer(t *testing.T) {
-	a := parseAnswer(soundLine+"1, [N/A], 00000000:1B:00.0, NVIDIA L4, [N/A], [Unknown Error], 1 MiB, N/A, [N/A], Yes, [N/A], [N/A]\n", allFields)
+	a := parseAnswer(soundLine+"1, [N/A], 00000000:1B:00.0, NVIDIA L4, [N/A], [Unknown Error], 1 MiB, N/A, [N/A], Yes, [N/A], [N/A], N/A, N/A\n",
+		allFields)
 	require.True(t, a.complete)
 	require.Equal(t, identity{Address: "0000:1a:00", UUID: "GPU-ab", Model: "NVIDIA L4"}, a.readings[0].identity)
 	require.Equal(t, Sample{Busy: 37, MemoryUsed: 2 << 20, MemoryTotal: 23034 << 20}, a.readings[0].Sample)

@@ -13,6 +13,8 @@ const (
 	Unknown = -1
 	// DefaultPoll is the usual Options.Poll.
 	DefaultPoll = 30 * time.Second
+	// fabricPoll is the longest time between two polls while the fabric is not ready.
+	fabricPoll = 5 * time.Second
 	// leastPause is the shortest pause before a poll that was requested early.
 	leastPause = 100 * time.Millisecond
 	// A sample holds for freshPolls polls, and at least for leastFresh.
@@ -40,6 +42,8 @@ type reading struct {
 	signs  signs
 	errors int64 // the count of uncorrected errors since the last reset
 	split  bool  // by MIG
+
+	awaitsFabric bool
 }
 
 func lostReading(of identity) reading {
@@ -53,6 +57,7 @@ type answer struct {
 	complete bool // each GPU without a reading is lost
 	lacksOne bool // some GPU is lost, and the list may have ended there
 	unasked  bool // the poll is off or impossible
+	isBasic  bool // it has only the basicFields, although the driver knows more
 	driver   driverTrouble
 }
 
@@ -149,10 +154,14 @@ func (m *Monitor) conclude(ctx context.Context, usedSMI bool) {
 func (m *Monitor) pause(ctx context.Context) bool {
 	m.mu.Lock()
 	m.busySince = time.Time{}
+	awaitsFabric := m.state.Driver == fabricNotReady
 	m.mu.Unlock()
 	interval := m.cfg.Poll
 	if interval == 0 {
 		interval = DefaultPoll // even without polling, a failed Config.Check must be retried
+	}
+	if awaitsFabric {
+		interval = min(interval, fabricPoll)
 	}
 	due, cancel := context.WithTimeout(ctx, interval)
 	defer cancel()

@@ -25,12 +25,16 @@ const (
 	failureField = "remapped_rows.failure"
 	verdictField = "gpu_recovery_action"
 	migField     = "mig.mode.current"
+
+	fabricStateField  = "fabric.state"
+	fabricStatusField = "fabric.status"
 )
 
 var (
 	// Every driver supports basicFields. A driver refuses a whole query if it lacks one of the fields.
 	basicFields = []string{"index", "uuid", "pci.bus_id", "name", "utilization.gpu", "memory.used", "memory.total"}
-	allFields   = append(slices.Clip(basicFields), errorsField, pendingField, failureField, verdictField, migField)
+	allFields   = append(slices.Clip(basicFields), errorsField, pendingField, failureField, verdictField, migField,
+		fabricStateField, fabricStatusField)
 
 	matchRefused = pattern(`"([\w.]+)" is not a valid field`)
 	matchLost    = pattern(`^Unable to determine the device handle for (?i:GPU) ?(?:(\d{1,3}): )?(?:` + addressExpr +
@@ -97,7 +101,8 @@ func (s *smi) read(ctx context.Context, fields []string) (answer, error) {
 	case a.driver != driverWorks:
 		err = fmt.Errorf("%w: %.200q", err, out) // Fewer fields would not help.
 	case isUnexplained && len(fields) > len(basicFields):
-		return s.read(ctx, basicFields)
+		a, err = s.read(ctx, basicFields)
+		a.isBasic = true
 	case exited:
 		err = fmt.Errorf("%w: %.200q", err, out)
 	case err == nil && !a.complete:
@@ -146,6 +151,7 @@ func parseReading(line string, fields []string) (r reading, ok bool) {
 	r.errors = number(v[errorsField])
 	r.signs = signs{listing: sound}
 	r.split = v[migField] == "Enabled"
+	r.awaitsFabric = awaitsFabric(v[fabricStateField], v[fabricStatusField])
 	if strings.Contains(line, "GPU requires reset") {
 		r.signs[listing] = needsReset
 	}

@@ -20,6 +20,10 @@ type LastJoin struct {
 	Servers []string
 	// Stamp identifies the state directory and the boot at the time of the join: see Dir.stamp.
 	Stamp string
+	// GPUs is the number of devices that the host offered, and AskedDevices is what --devices listed.
+	// Releases before v1.6.0 store neither.
+	GPUs         int      `json:",omitempty"`
+	AskedDevices []string `json:",omitempty"`
 }
 
 // MayBeOf reports whether the join used any of these servers, or its servers are unknown.
@@ -44,12 +48,14 @@ func (d *Dir) LastJoin() LastJoin {
 	return ReadLastJoin(d.machine, d.path)
 }
 
-// NoteJoin stores a join. It ignores errors: a full disk must not keep an agent from its programs.
-func (d *Dir) NoteJoin(name string, servers []string) {
+// NoteJoin stores a join, with the present stamp. It ignores errors: a full disk must not keep an
+// agent from its programs.
+func (d *Dir) NoteJoin(j LastJoin) {
 	if d.path == "" {
 		return
 	}
-	text, _ := json.Marshal(LastJoin{name, servers, d.stamp()}) // cannot fail
+	j.Stamp = d.stamp()
+	text, _ := json.Marshal(j) // cannot fail
 	path := filepath.Join(d.path, joinedFile)
 	if stored, _ := d.machine.ReadFile(path); !bytes.Equal(stored, text) {
 		_ = d.machine.WriteFile(path, text, machine.Durable)

@@ -113,7 +113,7 @@ func TestStateDir_CopyIsNoOriginal(t *testing.T) {
 	t.Parallel()
 	state := openStateDir(t)
 	require.False(t, state.IsOriginal(state.LastJoin()))
-	state.NoteJoin("a", []string{"n1:7380"})
+	state.NoteJoin(LastJoin{Name: "a", Servers: []string{"n1:7380"}})
 	require.True(t, state.IsOriginal(state.LastJoin()))
 
 	path := filepath.Join(t.TempDir(), "copy")

@@ -1,0 +1,72 @@
+package serve
+
+import (
+	"context"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/gpu"
+	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
+)
+
+// This file copes with the parts of a machine that come up later than its agent.
+
+// bootGrace is how long a missing user or directory only delays a job.
+const bootGrace = 10 * time.Minute
+
+// endOfBootGrace returns the uptime at which the grace of this agent ends; 0 if it has none.
+//
+// An agent that returns gets the grace even without a reboot, as in a container: it has forgotten
+// which users exist. The first agent of a machine gets it only as a service, since a person who
+// starts it by hand is better served by an error at once. inherited is the value of
+// replacedVariable.
+func endOfBootGrace(state *statedir.Dir, service *daemon.Systemd, inherited string) time.Duration {
+	switch {
+	case inherited != "":
+		end, _ := time.ParseDuration(inherited) // older agents pass no duration
+		return end
+	case state.LastJoin().Name != "":
+		return state.Machine().Uptime() + bootGrace
+	case service.IsService():
+		return bootGrace
+	}
+	return 0
+}
+
+// presentDevices returns the devices of --devices that the machine has now, if an earlier agent has
+// joined with the same list. Otherwise a missing device is a mistake, and it returns them all.
+func (f *hostFlags) presentDevices(asked []string) []string {
+	last := statedir.ReadLastJoin(machine.Local(), f.stateDir)
+	if !slices.Equal(last.AskedDevices, asked) {
+		return asked
+	}
+	return slices.DeleteFunc(slices.Clone(asked), func(device string) bool {
+		_, err := hardware.CheckDevices([]string{device})
+		return err != nil
+	})
+}
+
+// reloadForNewGPUs makes the agent replace itself once the machine has GPUs whose nodes known lacks.
+// The slots, the label, the fence and the variables of ranks all derive from the GPUs, and a start
+// sets them together. The ranks keep running.
+func reloadForNewGPUs(ctx context.Context, known []string, running *agent.Agent, hangups chan<- os.Signal, log hclog.Logger) {
+	isWaiting := false
+	for gpu.AwaitNewNodes(ctx, known) {
+		if running.MayTakeNewGPUs() && running.CheckHandover() == nil {
+			log.Info("further GPUs have appeared")
+			hangups <- syscall.SIGHUP
+			known = gpu.Nodes() // in case the replacement fails
+		} else if !isWaiting {
+			isWaiting = true
+			log.Warn("further GPUs have appeared; this host offers them when its running ranks have ended")
+		}
+	}
+}
