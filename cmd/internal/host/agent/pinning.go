@@ -41,11 +41,17 @@ func (a *Agent) openCores() {
 	a.cores = cores.NewPool(sysfs.Describe(own))
 }
 
-// choosesCPUsFor reports whether it is up to this host on which CPUs a rank runs. That includes a
-// rank which it leaves unpinned, since the first cores may then be slow, or belong to a pinned
-// rank.
-func (a *Agent) choosesCPUsFor(order *musterv1.SpawnOrder) bool {
-	return a.groups != nil && a.cfg.Confinement.PinCPUs && limitsOf(order).MilliCPUs > 0
+// mayStray reports whether Open MPI's own binding could move a rank off the CPUs that this host has
+// meant for it. That includes an unpinned rank, since the first cores may be slow, or belong to a
+// pinned rank. Open MPI stays within a cpuset, so scripts keep their usual binding there.
+func (s *rankStart) mayStray() bool {
+	a := s.agent
+	choosesCPUs := a.groups != nil && a.cfg.Confinement.PinCPUs && limitsOf(s.order).MilliCPUs > 0
+	if !choosesCPUs {
+		return false
+	}
+	isConfined := s.cpus != nil && a.groups.EnforcesPins()
+	return !isConfined
 }
 
 // takeCPUs chooses the CPUs of a rank. The agent holds them until releaseCPUs.

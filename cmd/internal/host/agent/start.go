@@ -233,7 +233,7 @@ func (s *rankStart) addHostDefaults() error {
 			defaults[variable] = name
 		}
 	}
-	if s.agent.choosesCPUsFor(s.order) {
+	if s.mayStray() {
 		maps.Copy(defaults, mpirun.NoBinding())
 	}
 	s.spec.Env = rankenv.WithDefaults(s.spec.Env, defaults, s.container)

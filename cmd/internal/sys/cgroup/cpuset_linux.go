@@ -24,6 +24,9 @@ func (t *Tree) Pin(g *cgroupfs.Group, cpus proc.CPUs) {
 	}
 }
 
+// EnforcesPins reports whether a pinned program cannot leave its CPUs.
+func (t *Tree) EnforcesPins() bool { return t.hasCpusets }
+
 // mayUseCpusets reports whether the agent may enable the cpuset controller below base.
 //
 // Without DelegateSubgroup, systemd cannot start the next agent while a controller is enabled, so

@@ -33,6 +33,8 @@ func (*Tree) Resume(map[uint64]Limits) error { return nil }
 // Pin does nothing.
 func (*Tree) Pin(*cgroupfs.Group, proc.CPUs) {}
 
+func (*Tree) EnforcesPins() bool { return false }
+
 // Recycle does nothing.
 func (*Tree) Recycle(*cgroupfs.Group, Limits) {}
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/opencontainers/cgroups"
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/sys/proc"
@@ -137,7 +138,9 @@ func requireMpirunStays(t *testing.T, mpirun string) {
 		require.Equal(t, u.read("of-job"), u.read("of-process"), command)
 	}
 	const show = "printenv OMPI_MCA_hwloc_base_binding_policy PRTE_MCA_hwloc_default_binding_policy"
-	require.Equal(t, "core\nnone", u.sh("OMPI_MCA_hwloc_base_binding_policy=core srun "+show))
+	if !cgroups.IsCgroup2UnifiedMode() { // a job in a cpuset gets no defaults
+		require.Equal(t, "core\nnone", u.sh("OMPI_MCA_hwloc_base_binding_policy=core srun "+show))
+	}
 	cage.pinningHost(t, p, "off", nil, "--pin-cpus=false")
 	require.Empty(t, u.sh("srun -w off sh -c '"+show+"; true'"))
 	u.sh("muster cancel neighbour; muster wait neighbour; true")
