@@ -535,6 +535,7 @@ func (s *State) blameProgramThatRan(w *world, rec *record, exit *musterv1.Exit) 
 	// This is stricter than !wasNotStarted, which also holds for a rank that has only vanished.
 	hasRun := exit.Failure == ""
 	if hasRun {
+		// Omits AtNs, AtUnixMs, Fault, Caller, Number, Gpu, Detail.
 		s.correctCause(w, h, &musterv1.Cause{Rank: old.Rank, Machine: old.Machine, Exit: old.Exit, Text: old.Text})
 	}
 }

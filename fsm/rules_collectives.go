@@ -98,6 +98,7 @@ func (s *State) announceVerdict(w *world, stalled *musterv1.Stalled, verdict *mu
 	if w.isPrivate() {
 		text = clip(verdict.Text)
 	}
+	// Omits Rank, Code, Stack: the rank follows, and the text has the code.
 	stalled.Verdict = &musterv1.StallVerdict{Kind: verdict.Kind, Text: text}
 	if s.follows(verdictsPrecedeTimeouts) && verdict.Rank != nil {
 		stalled.Verdict.Rank = new(verdict.GetRank())
@@ -176,6 +177,7 @@ func (s *State) putSlowRank(w *world, found *musterv1.SlowRank) {
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Slow = nil })
 		return
 	}
+	// Omits Text.
 	slow := &musterv1.SlowRank{
 		Rank: found.Rank, TorchRank: found.TorchRank, Machine: h.name, LastPercent: min(found.LastPercent, 100),
 		CostNs: min(max(found.CostNs, 0), maxTimeout), StepNs: min(max(found.StepNs, 1), maxTimeout),

@@ -241,7 +241,8 @@ func (s *State) applyOpenBrowser(q *musterv1.OpenBrowserRequest) *musterv1.Outco
 	}
 	c := s.entry.rights.caller
 	rec := &musterv1.BrowserRecord{
-		Hash:        q.Hash,
+		Hash: q.Hash,
+		// Omits Rank, Address, Browser.
 		Caller:      &musterv1.Caller{Kind: c.Kind, Name: clipTo(c.Name, MaxName), Serial: c.Serial},
 		Ticket:      q.Ticket,
 		Fingerprint: s.core.Security.GetFingerprint(),

@@ -148,6 +148,7 @@ func (s *State) usersOfGPU(observed observedGPUFault, device string) []uint64 {
 func (s *State) gpuCause(h *host, f *musterv1.GPUFault) *musterv1.Cause {
 	cause := s.newCause(musterv1.Cause_FAULT_HOST, DescribeGPUFault(h.name, f))
 	cause.Machine = h.name
+	// Omits Host, AtNs, AtUnixMs: the cause has its own host and time.
 	cause.Gpu = &musterv1.GPUFault{Device: f.Device, Kind: f.Kind, Xid: f.Xid}
 	return cause
 }

@@ -38,6 +38,8 @@ func (s *State) applyGPUFindings(findings *musterv1.GPUFindings) *musterv1.Outco
 		if len(sum.Team) > MaxName || len(sum.Owner) > MaxName {
 			continue
 		}
+		// Omits GpuMs, SlotMs, LostGpuMs, LostSlotMs, CpuMs, MemoryGibMs, GpuAccount: findings add only
+		// samples.
 		s.recordUsage(&musterv1.Usage{
 			Day: dayOf(s.core.WallMs), Team: sum.Team, Owner: sum.Owner,
 			SampledGpuMs: sum.SampledGpuMs, BusyGpuMs: sum.BusyGpuMs,

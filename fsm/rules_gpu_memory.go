@@ -111,6 +111,7 @@ func (s *State) adoptGraverVerdict(h *host, g *musterv1.GPUState, memory *muster
 // rememberedFault returns a fault from the memory of a host as the state stores it. Its time on the
 // cluster clock is the present, since the memory may come from another cluster.
 func (s *State) rememberedFault(device string, f *musterv1.GPUFault) *musterv1.GPUFault {
+	// Omits Host.
 	return &musterv1.GPUFault{Device: device, Kind: f.Kind, Xid: f.Xid, AtNs: s.core.ClockNs, AtUnixMs: f.AtUnixMs}
 }
 

@@ -83,6 +83,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 		}
 		s.addInviters(rec)
 		team := cmp.Or(q.Grant.Team, rec.Grant.GetTeam(), s.entry.rights.Team)
+		// Omits UnixUser: grantUnixUser checks and sets it.
 		grant := &musterv1.Grant{Role: q.Grant.Role, World: q.Grant.World, Team: team}
 		if out := cmp.Or(s.checkInviteFits(rec, grant, q), s.checkNewCredential(q.Name, team, hash)); out != nil {
 			return out

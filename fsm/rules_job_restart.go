@@ -267,6 +267,7 @@ func (s *State) resetRoles(j *job) {
 	}
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		for _, i := range restarted {
+			// Omits Started, WasLive, Address, Port: they describe the attempt that has ended.
 			rec.Roles[i] = &musterv1.JobRecord_Role{Past: rec.Roles[i].Past}
 		}
 	})

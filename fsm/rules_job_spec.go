@@ -305,6 +305,7 @@ func checkJobRestartPolicy(role *musterv1.RoleSpec, i int) *musterv1.Refusal {
 	policy := proto.CloneOf(role.JobRestart)
 	policy.Ranks = musterv1.RestartPolicy_RANKS_ALL
 	policy.MaxRestarts = role.JobRestarts
+	// Omits 34 fields.
 	if out := checkRestartPolicy(&musterv1.WorldSpec{Exec: role.World.Exec, Restart: policy}); out != nil {
 		return invalidJob(roleField(i, "job_restart"), "role %s: %s", role.Name, out.GetRefusal().Message)
 	}

@@ -85,6 +85,7 @@ func asStoredJob(q *musterv1.SubmitJobRequest, n naming) *musterv1.JobSpec {
 		d.Generation = 0
 	}
 	if spec.Environment != nil {
+		// Omits Variables, Sealed, Fingerprint, Script: the state stores the content once, by its id.
 		spec.Environment = &musterv1.Environment{Id: spec.Environment.Id}
 	}
 	// The ciphertexts are bound to the name in the request, but the worlds will have other names.
@@ -110,6 +111,7 @@ func (s *State) checkJobSpec(spec *musterv1.JobSpec, environment *musterv1.Envir
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec", "the job has %d bytes: at most %d", n, maxJobSpec)
 	}
 	// All roles share the environment and have a program, so the first role stands for all.
+	// Omits 34 fields.
 	withEnvironment := &musterv1.WorldSpec{Exec: spec.Roles[0].World.Exec, Environment: environment}
 	if out := s.checkEnvironment(withEnvironment); out != nil {
 		return out
@@ -191,6 +193,7 @@ func checkSameJob(j *job, spec *musterv1.JobSpec) *musterv1.Outcome {
 // submitNewJob runs the last checks, and creates a job that belongs to the caller. replaced is the
 // ended job of that name, and may be nil.
 func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpec, replaced *job) *musterv1.Outcome {
+	// Omits Roles, Primary, Array, Environment, AfterNamesakes.
 	awaited, failure, unknownDependency := s.findDependencies(&musterv1.JobSpec{Job: spec.Job, After: q.Spec.After})
 	nameIsTaken := s.checkJobNames(spec, replaced, q.ReplaceEnded)
 	lacksRoom := s.checkJobRoom(s.entry.rights.Team, nil, spec)
@@ -214,6 +217,7 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 func (r Rights) signJob(spec *musterv1.JobSpec) *musterv1.WorldRecord {
 	first := spec.Roles[0].World
 	signed := &musterv1.WorldRecord{
+		// Omits 33 fields.
 		Spec: &musterv1.WorldSpec{Exec: first.Exec, Environment: spec.Environment, Private: first.Private},
 	}
 	r.setOwnerOf(signed)

@@ -114,6 +114,7 @@ func mayBecomeVictim(w *world) bool {
 // the record stays within its bounds.
 func (s *State) setClaim(w *world, p *musterv1.Place) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		// Omits Generation, Attempt, Number, Lenders.
 		rec.Claim = &musterv1.Place{FirstRanks: p.FirstRanks, Hosts: p.Hosts, Anew: p.Anew}
 	})
 }

@@ -122,6 +122,7 @@ func (s *State) noteStall(w *world, rec *record, report *musterv1.RankProgress, 
 	stalled := &musterv1.Stalled{
 		SinceNs: progress.AtNs,
 		FirstNs: s.core.ClockNs,
+		// Omits Order, AgeNs, StepTimeNs, Unreadable, NoStepNs, SavedAgeNs, Times, NearsTimeout.
 		Progress: &musterv1.RankProgress{
 			Proc:  rec.ref(),
 			Step:  progress.Step,

@@ -202,6 +202,7 @@ func (s *State) noteRecoveredActors(w *world, slot Slot, rec *record, reported [
 	actors := slices.Clone(rec.failedActors())
 	var first *musterv1.FailedActor
 	for _, r := range reported {
+		// Omits Cause: this is only a search key.
 		actor := &musterv1.FailedActor{Actor: clipTo(r.Actor, MaxName), Pid: r.Pid}
 		i, isListed := slices.BinarySearchFunc(actors, actor, compareActors)
 		if isListed {

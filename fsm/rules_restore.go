@@ -69,6 +69,7 @@ func (s *State) applyRestoreBegin(b *musterv1.RestoreBegin) *musterv1.Outcome {
 
 // restoreSum identifies the file of a restore. Attempts with the same file have the same sum.
 func restoreSum(b *musterv1.RestoreBegin) []byte {
+	// Omits Meta, RestoreId, UnixMicros: they differ between attempts.
 	return bodySum(&musterv1.RestoreBegin{Header: b.GetHeader(), Adopt: b.GetAdopt()})
 }
 

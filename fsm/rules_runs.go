@@ -282,6 +282,7 @@ func (s *State) exitsToStore(
 // clipExit returns the fields of an exit that the state always stores. It keeps at most
 // lastLinesBytes of the last lines.
 func clipExit(reported *musterv1.Exit, lastLinesBytes int) *musterv1.Exit {
+	// Omits 10 fields: exitsToStore adds those that the rules allow.
 	return &musterv1.Exit{
 		Code:      reported.GetCode(),
 		Signal:    reported.GetSignal(),

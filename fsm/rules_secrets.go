@@ -183,6 +183,7 @@ func withoutSecrets(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 		spec.Environment = &musterv1.Environment{}
 	}
 	for i, v := range spec.GetExec().GetSecrets() {
+		// Omits Value, Sealed, Fingerprint, SealedFor: only the name is not secret.
 		spec.Exec.Secrets[i] = &musterv1.SecretVariable{Name: v.Name}
 	}
 	return spec
@@ -237,6 +238,7 @@ func specAsStored(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 		return spec
 	}
 	spec = proto.CloneOf(spec)
+	// Omits Variables, Sealed, Fingerprint, Script.
 	spec.Environment = &musterv1.Environment{Id: spec.Environment.Id}
 	return spec
 }

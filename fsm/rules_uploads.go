@@ -51,6 +51,7 @@ func (s *State) applyKeepArchive(k *musterv1.KeepArchive) *musterv1.Outcome {
 	caller := r.uploader()
 	others := slices.DeleteFunc(slices.Clone(old.GetUploaders()), func(name string) bool { return name == caller })
 	surplus := max(len(others)+1-maxUploaders, 0)
+	// Omits Released: the archive is in use again.
 	s.putArchive(&musterv1.ArchiveRecord{
 		Team:      r.Team,
 		Archive:   cmp.Or(old.GetArchive(), a),

@@ -538,6 +538,7 @@ func (s *State) addLabels(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world",
 			"cannot label world %s: it has ended, or has not been created", name)
 	}
+	// Omits 10 fields.
 	return s.upsert(&musterv1.UpsertWorldRequest{Spec: w.rec.Spec, Labels: u.Labels, LabelRevision: u.LabelRevision})
 }
 

@@ -326,6 +326,7 @@ func (p *pool) addToClass(h *host) {
 	h.class = p.classes[profile]
 	if h.class == nil {
 		sample := host{
+			// Omits 12 fields.
 			rec:       &musterv1.HostRecord{Team: h.rec.Team, Spec: h.rec.Spec},
 			labels:    h.labels,
 			closed:    h.closed,

@@ -346,6 +346,8 @@ func (p *partPacker) finish() *musterv1.EndedRanks {
 		part.Fates = append(part.Fates,
 			&musterv1.EndedRanks_Fate{Health: f.health, State: f.state, Cause: f.cause, Exit: exit})
 	}
+	// Omits Ranks, Fates, FateIndexes, Machines, MachineIndexes, Numbers, Usages: the next part begins
+	// empty.
 	*p = partPacker{part: &musterv1.EndedRanks{Generation: part.Generation}, ranks: p.ranks[:0], fates: p.fates[:0]}
 	return part
 }

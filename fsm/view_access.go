@@ -40,6 +40,7 @@ func (s *State) IdentifyBrowser(hash []byte) *musterv1.Caller {
 	if !ok {
 		return nil
 	}
+	// Omits Rank, Address.
 	return &musterv1.Caller{Kind: rec.Caller.Kind, Name: rec.Caller.Name, Serial: rec.Caller.Serial, Browser: rec.Hash}
 }
 

@@ -181,6 +181,7 @@ func (s *State) usedAllowance(h *host) (ranks int64) {
 func (s *State) viewHostFailures(r Rights, h *host) []*musterv1.HostFailure {
 	failures := s.recentFailures(h) // a copy of the list, but not of its elements
 	for i, f := range failures {
+		// Omits World, Text, Signature.
 		view := &musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}
 		if r.covers(h.rec.Team) {
 			view.World, view.Text = f.World, f.Text
@@ -194,6 +195,7 @@ func (s *State) viewHostFailures(r Rights, h *host) []*musterv1.HostFailure {
 func (s *State) viewGPUs(r Rights, h *host) (views []*musterv1.GPUState) {
 	closing := closingGPU(h.rec.Gpus)
 	for _, g := range h.rec.Gpus {
+		// Omits Boot, FailedNs, ReturnedNs, NotedXids, NotedNs, LeftBy, LeftNs.
 		v := &musterv1.GPUState{
 			Gpu:           g.Gpu,
 			Out:           g.Out,
@@ -249,6 +251,7 @@ func (s *State) viewPlacesOnHost(r Rights, h *host, v *musterv1.HostView) {
 func viewSurvivors(r Rights, h *host, v *musterv1.HostView) {
 	for _, survivor := range h.rec.Survivors {
 		if !r.covers(h.rec.Team) {
+			// Omits World, Rank.
 			survivor = &musterv1.Survivor{Devices: survivor.GetDevices(), Pids: survivor.GetPids()}
 		}
 		v.Survivors = append(v.Survivors, survivor)

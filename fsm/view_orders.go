@@ -391,10 +391,11 @@ func (s *State) prefetchOrders(h *host) (orders []*musterv1.SpawnOrder) {
 		}
 		exec := w.rec.Spec.Exec
 		orders = append(orders, &musterv1.SpawnOrder{
-			Proc:         id.Worker(w.rec.World, 0).Ref(0),
-			Generation:   generation,
-			Created:      w.rec.Created,
-			Replica:      w.rec.Replica,
+			Proc:       id.Worker(w.rec.World, 0).Ref(0),
+			Generation: generation,
+			Created:    w.rec.Created,
+			Replica:    w.rec.Replica,
+			// Omits 17 fields.
 			Exec:         &musterv1.Exec{Image: exec.Image, Secrets: slices.DeleteFunc(slices.Clone(exec.Secrets), isOtherSecret)},
 			Owner:        w.rec.Owner,
 			UnixUser:     w.rec.UnixUser,

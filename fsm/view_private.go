@@ -251,5 +251,6 @@ func concealedTrouble(trouble *musterv1.Trouble) *musterv1.Trouble {
 	if trouble == nil {
 		return nil
 	}
+	// Omits Text, World.
 	return &musterv1.Trouble{Kind: trouble.Kind, Gpus: trouble.Gpus}
 }

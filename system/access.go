@@ -51,6 +51,7 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 	}
 	o.Exec = proto.CloneOf(o.Exec)
 	for i, v := range o.Exec.Secrets {
+		// Omits Value, Sealed, Fingerprint, SealedFor: a host gets only the plain value.
 		o.Exec.Secrets[i] = &musterv1.SecretVariable{Name: v.Name}
 		if secured {
 			o.Exec.Secrets[i].Value = l.keys.Open(o.Proc.World, v)
@@ -91,6 +92,7 @@ func (l *leadership) attemptKey(o *musterv1.SpawnOrder) []byte {
 		seed = keys.OpenSeed(o.Environment)
 	}
 	if len(seed) == 0 {
+		// Omits Role, Rank, Incarnation.
 		key := sha256.Sum256([]byte(l.keys.Pass(&musterv1.ProcRef{World: o.Proc.World}, 0, attempt)))
 		return key[:]
 	}

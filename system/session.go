@@ -114,11 +114,13 @@ const maxHelloBytes = 64 << 10
 // hosts.
 func splitHello(h *musterv1.Hello) []*musterv1.Hello {
 	var parts []*musterv1.Hello
+	// Omits Members, Ranks: the loops below add them.
 	part, size := &musterv1.Hello{Epoch: h.Epoch}, 0
 	reserve := func(m proto.Message, repeated []*musterv1.HelloMember) {
 		n := proto.Size(m) + 4
 		if size > 0 && size+n > maxHelloBytes {
 			parts = append(parts, part)
+			// Omits Ranks.
 			part, size = &musterv1.Hello{Epoch: h.Epoch, Members: repeated}, 0
 		}
 		size += n
@@ -132,6 +134,8 @@ func splitHello(h *musterv1.Hello) []*musterv1.Hello {
 		reserve(m, nil)
 		part.Members = append(part.Members, m)
 		if m.Proc.GetRole() == musterv1.Role_ROLE_HOST {
+			// Omits Held, Worlds, Features, Unwell, Address, MilliCpus, MemoryBytes, Survivors: the first
+			// mention of the host has them.
 			hosts = append(hosts, &musterv1.HelloMember{Proc: m.Proc, HighestOrder: m.HighestOrder, Nonce: m.Nonce, Again: true})
 		}
 	}

@@ -56,6 +56,7 @@ func (s *Service) Open(ctx context.Context, a *musterv1.Archive) (Content, error
 		return content, nil
 	}
 	// The size is that of the copy, so that a wrong one in a request deletes nothing.
+	// Omits UnpackedBytes: checkHash does not read it.
 	own := &musterv1.Archive{Hash: a.Hash, Bytes: uint64(content.Size())}
 	if err := checkHash(io.NewSectionReader(content, 0, content.Size()), own); err != nil {
 		_ = content.Close()

@@ -59,6 +59,7 @@ func (s *state) addHost(member *musterv1.ProcRecord, names map[string]int) *host
 		s.noteChange("a host on the machine %q has the name %s, since each host needs its own", member.Machine, name)
 	}
 	member.Machine = name
+	// Omits World: a host belongs to no world.
 	member.Proc = &musterv1.ProcRef{Role: musterv1.Role_ROLE_HOST, Rank: uint32(len(s.hosts)), Incarnation: member.Proc.Incarnation}
 	member.Mode = musterv1.Mode_MODE_MANAGED_BY_SYSTEM
 	s.expire(member, hostCause)

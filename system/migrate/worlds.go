@@ -99,6 +99,7 @@ func (s *state) endPrograms(w *world, reason string) {
 // end turns a living world into an ended one, which keeps the outcomes of its ranks.
 func (s *state) end(w *world, status musterv1.Status, reason string) {
 	reason = fsm.Clip(reason)
+	// Omits Detail.
 	w.Condition = &musterv1.Condition{
 		Status: status, SinceNs: s.core.ClockNs, SinceUnixMs: s.core.WallMs, Reason: reason, WasLive: w.Condition.WasLive,
 	}

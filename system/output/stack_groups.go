@@ -50,6 +50,7 @@ func (g *stackGroups) add(dump *musterv1.RankDump) {
 	}
 	group := g.groups[key]
 	if hasRoom := len(g.groups) < maxExamples || len(group.GetExample().GetProcesses()) > 0; !hasRoom {
+		// Omits Processes: there is no room for another example.
 		dump = &musterv1.RankDump{Rank: dump.Rank, Machine: dump.Machine, LastOutputUnixMs: dump.LastOutputUnixMs}
 	}
 	if group == nil {

@@ -39,6 +39,7 @@ func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
 	if t.ownerTeams == nil {
 		t.ownerTeams = map[string]*team{}
 	}
+	// Omits 11 fields: only the limits per user apply here.
 	limits := &musterv1.TeamLimits{MaxGpusPerUser: t.limits.MaxGpusPerUser, MaxSlotsPerUser: t.limits.MaxSlotsPerUser}
 	own := &team{limits: limits, held: t.held, isOfOwner: true}
 	t.ownerTeams[w.Record.Owner] = own

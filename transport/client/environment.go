@@ -70,6 +70,7 @@ func NewScriptEnvironment(variables map[string]string, script []byte) (*musterv1
 	if err != nil {
 		return nil, err
 	}
+	// Omits Id, Sealed, Fingerprint: the server sets them.
 	e = &musterv1.Environment{Variables: e.GetVariables(), Script: packScript(script)}
 	if len(e.Variables)+len(e.Script) > maxEnvironment {
 		return nil, fmt.Errorf("cannot store the script: it has %d KiB when compressed, the environment has %d KiB, "+

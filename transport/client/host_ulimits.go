@@ -18,6 +18,7 @@ func exceededLimits(want *musterv1.Ulimits) *musterv1.Ulimits {
 		}
 		return &limit.Max
 	}
+	// Omits Umask: a umask has no hard limit.
 	hard := &musterv1.Ulimits{
 		StackBytes: below(unix.RLIMIT_STACK, want.GetStackBytes()), OpenFiles: below(unix.RLIMIT_NOFILE, want.GetOpenFiles()),
 		CoreBytes: below(unix.RLIMIT_CORE, want.GetCoreBytes()), LockedBytes: below(unix.RLIMIT_MEMLOCK, want.GetLockedBytes()),

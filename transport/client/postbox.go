@@ -111,6 +111,7 @@ func (b *postbox) next(proc *musterv1.ProcRef) (messages []*musterv1.Post, more 
 		}
 		p.sends++
 		b.retryAfter(p, receiptTimeout)
+		// Omits Port: a sender is an actor, and not a port.
 		from := &musterv1.Endpoint{Proc: proc, Actor: p.from.GetActor(), Pid: p.from.GetPid()}
 		messages = append(messages, &musterv1.Post{Stream: b.stream, Seq: p.seq, From: from, To: p.to, Payload: p.payload})
 	}

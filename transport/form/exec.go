@@ -67,6 +67,7 @@ func execStart(q *musterv1.ExecStart) error {
 
 // sizeAsGiven leaves out what a client adds by itself.
 func sizeAsGiven(q *musterv1.ExecStart) int {
+	// Omits 9 fields.
 	return proto.Size(q) - proto.Size(&musterv1.ExecStart{Resumable: q.GetResumable(), Resume: q.GetResume()})
 }
 

@@ -34,12 +34,14 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 		return err
 	}
 	if q.GetAgain() {
+		// Omits 35 fields.
 		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 || q.LabelsOnly {
 			return Invalid("again", "the world runs again unchanged: set only spec.world")
 		}
 		return cmp.Or(write(q, q.GetMeta()), world("spec.world", spec.GetWorld()))
 	}
 	if q.GetLabelsOnly() {
+		// Omits 35 fields.
 		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || q.ReplaceEnded {
 			return Invalid("labels_only", "the world stays as it is: set only spec.world, labels and label_revision")
 		}

@@ -116,6 +116,7 @@ func plaintextOf(e *musterv1.Environment) []byte {
 	if len(e.Script) == 0 {
 		return e.Variables
 	}
+	// Omits Id, Sealed, Fingerprint.
 	encoded, _ := proto.Marshal(&musterv1.Environment{Variables: e.Variables, Script: e.Script}) // it has only bytes
 	return append([]byte{scriptMark}, encoded...)
 }

@@ -54,6 +54,7 @@ func gpuCauseSentence(c *musterv1.Cause) string {
 	if i < 0 {
 		return OneLine(c.Text)
 	}
+	// Omits AtNs, AtUnixMs, Fault, Caller, Number, Gpu, Detail.
 	withoutGPU := &musterv1.Cause{Rank: c.Rank, Machine: c.Machine, Exit: c.Exit, Text: c.Text[:i]}
 	return CauseSentence(withoutGPU) + OneLine(c.Text[i:])
 }

@@ -2,6 +2,7 @@
 // tests, one file for each subject:
 //
 //	clock_test.go        only a few files use the wall clock
+//	copies_test.go       a copy of a message declares the fields that it omits
 //	environment_test.go  the manual lists every variable
 //	files_test.go        files are replaced durably
 //	frozen_test.go       the files of a release never change

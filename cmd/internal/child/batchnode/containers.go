@@ -117,6 +117,7 @@ func (p *part) fill(ctx context.Context, slot *containerSlot) (err error) {
 			return err
 		}
 	}
+	// Omits Mounts: those of the step follow.
 	wanted := &musterv1.Image{Name: pinned.Image.GetName(), Digest: pinned.Image.GetDigest()}
 	for _, text := range asked.Mounts {
 		source, target, isReadOnly := slurm.SplitMount(p.paths.Replace(text))

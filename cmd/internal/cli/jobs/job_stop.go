@@ -63,6 +63,8 @@ func (s *stopper) stopWorldsOrJobs(ctx context.Context) (err error) {
 // stopJobsOrWorlds stops the names as jobs first, and then the unknown ones as worlds.
 func (s *stopper) stopJobsOrWorlds(ctx context.Context) error {
 	var errs []error
+	// Omits Meta, Worlds, Everything, Generation, Generations: the flags do not set them, and the
+	// worlds follow.
 	others := &musterv1.StopRequest{Reason: s.request.GetReason(), ProcTimeoutNs: s.request.GetProcTimeoutNs()}
 	for _, name := range s.request.GetWorlds() {
 		if err := s.stopJob(ctx, name); lookup.IsNotFound(err) {

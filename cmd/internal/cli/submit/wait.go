@@ -112,6 +112,7 @@ func (s submission[V]) outcomeIfForgotten(c *base.Globals, cmd *cobra.Command, w
 func jobOutcome(job *musterv1.JobView) error {
 	c := job.GetCondition()
 	asWorld := &musterv1.WorldView{
+		// Omits SinceNs, SinceUnixMs, WasLive, Detail: outcome does not read them.
 		Condition: &musterv1.Condition{Status: c.GetStatus(), Reason: render.OneLine(c.GetReason())},
 		Spec:      &musterv1.WorldSpec{Private: job.GetPrivate()},
 	}

@@ -62,6 +62,7 @@ func (mpirunKind) room(order *musterv1.SpawnOrder) *musterv1.Resources {
 	}
 	ranks := uint64(order.GetLocalWorldSize())
 	const maxProcesses = 1 << 22 // of Linux
+	// Omits Gpus, HasDefaultCpus, HasDefaultMemory: only the limits are summed.
 	return &musterv1.Resources{
 		MilliCpus:    uint32(min(ranks*uint64(r.GetMilliCpus()), math.MaxUint32)),
 		MemoryBytes:  ranks * r.GetMemoryBytes(),
