@@ -59,7 +59,8 @@ DESTDIR ?=
 TOOLS := $(CURDIR)/.build/tools
 BUF := $(TOOLS)/buf
 STATICCHECK := $(TOOLS)/staticcheck
-NFPM := $(TOOLS)/nfpm
+# The path is relative, so that "make dist" also works in a directory whose name has a space.
+NFPM := .build/tools/nfpm
 GOVULNCHECK := $(TOOLS)/govulncheck
 ACTIONLINT := $(TOOLS)/actionlint
 TESTRUN := $(TOOLS)/testrun
@@ -116,7 +117,7 @@ install: $(if $(shell command -v go),build) ## install the binary and shell comp
 dist: build $(if $(FORMATS),$(NFPM)) ## build the archives and packages of a release for PLATFORMS in .build/dist, and the wheel if Python can
 	@if $(PYTHON) -c 'import wheel, setuptools.config.pyprojecttoml' 2>/dev/null; then $(MAKE) --no-print-directory wheel; else \
 		rm -f .build/dist/muster-*.whl; echo "the Python wheel is left out: install python3-setuptools and python3-wheel" >&2; fi
-	FORMATS='$(FORMATS)' NFPM='$(NFPM)' deploy/dist.sh .build/dist "$(VERSION)" $(PLATFORMS)
+	FORMATS='$(FORMATS)' NFPM='$(CURDIR)/$(NFPM)' deploy/dist.sh .build/dist "$(VERSION)" $(PLATFORMS)
 
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
 # build it again before tests that start programs.

@@ -8,7 +8,7 @@ SYSTEMD_BUILD := $(CURDIR)/.build/systemd
 .PHONY: test-systemd
 test-systemd: build $(NFPM) ## install Muster under systemd in qemu, and check users, limits, a reload and a crash; needs root and Debian
 	@command -v qemu-system-x86_64 >/dev/null || { echo "cannot boot Debian: qemu-system-x86_64 is missing; run .ci/packages as root" >&2; exit 1; }
-	FORMATS=deb NFPM='$(NFPM)' deploy/dist.sh '$(SYSTEMD_BUILD)/dist' v1.2.3 linux/amd64
+	FORMATS=deb NFPM='$(CURDIR)/$(NFPM)' deploy/dist.sh '$(SYSTEMD_BUILD)/dist' v1.2.3 linux/amd64
 	tar -C '$(SYSTEMD_BUILD)/dist' -cf '$(SYSTEMD_BUILD)/dist.tar' .
 	image=$$(.ci/systemd-image '$(DEBIAN)'); cd cmd/testing/e2e/systemd; go test -vet=off -v -count=1 -failfast -timeout 0 \
 		-image "$$image" -files '$(SYSTEMD_BUILD)/dist.tar' -journal '$(SYSTEMD_BUILD)/journal' $(SYSTEMD)
