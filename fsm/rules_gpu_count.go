@@ -14,8 +14,8 @@ import (
 // earlier number in its next join. From then on the cluster remembers it, also while the host is
 // away.
 //
-// For example, a host with 8 GPUs returns with 0, and then joins again with 7: 8 are expected. After
-// an uncordon, a join with 7 raises no alarm.
+// For example, a host with 8 GPUs returns with 0, and then joins again with 7: 8 are expected.
+// After an uncordon, a join with 7 raises no alarm.
 //
 // Script in testdata: hosts_fewer_gpus.txt.
 
@@ -36,6 +36,17 @@ func (s *State) expectedGPUs(earlier *musterv1.HostRecord, j *musterv1.JoinReque
 // lacksGPUs reports whether h offers fewer GPUs than before.
 func (h *host) lacksGPUs() bool { return h.rec.ExpectedGpus > 0 }
 
+// missesGPUs reports whether a world would have got the missing GPUs of h without asking for them.
+// Nothing else keeps it from running there without any. h may be nil.
+func (h *host) missesGPUs(w *musterv1.WorldRecord) bool {
+	if h == nil || !h.lacksGPUs() {
+		return false
+	}
+	asks := DemandOf(w)
+	takesAnyGPUs := asks.SlotGPUs || asks.SeesAllGPUs
+	return asks.wholeHosts || (takesAnyGPUs && len(h.rec.Spec.Devices) == 0)
+}
+
 // emitMissingGPUs emits an event if a host that has joined lacks GPUs.
 func (s *State) emitMissingGPUs(h *host) {
 	if h.lacksGPUs() {
@@ -48,6 +59,7 @@ func (s *State) emitMissingGPUs(h *host) {
 func (s *State) acceptMissingGPUs(h *host) {
 	if h.lacksGPUs() {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.ExpectedGpus = 0 })
+		s.hostChanged(h)   // The scheduler has counted on those GPUs.
 		s.armForgetHost(h) // A host that is away was kept for longer.
 	}
 }

@@ -19,7 +19,7 @@ import (
 //	a GPU has left the bus             all GPUs of the host  that fault ends, or a reboot
 //	the request for a reboot           all GPUs of the host  the same
 //	a missing or mismatched driver     all GPUs of the host  an inventory lacks GPU.driver
-//	a fabric that is not ready         all GPUs of the host  the same
+//	a late fabric, or missing nodes    all GPUs of the host  the same
 //
 // In the last four rows the host is closed: its driver serves no new process, and NCCL does not
 // start while any GPU of the machine is lost. Ranks without GPUs still start there. A world that
@@ -77,13 +77,14 @@ func hasNoDriver(g *musterv1.GPU) bool { return g.GetDriver() != musterv1.GPU_DR
 
 // whyDriverFails returns the reason and the remedy for a GPU whose driver does not work.
 func (s *State) whyDriverFails(driver musterv1.GPU_Driver) string {
-	if driver == musterv1.GPU_DRIVER_FABRIC_NOT_READY && s.follows(fabricsCloseHosts) {
+	switch {
+	case driver == musterv1.GPU_DRIVER_FABRIC_NOT_READY && s.follows(latePartsCloseHosts):
 		return "the NVSwitch fabric is not ready, so CUDA cannot start; start nvidia-fabricmanager, or read its log"
-	}
-	switch driver {
-	case musterv1.GPU_DRIVER_MISSING:
+	case driver == musterv1.GPU_DRIVER_NODES_MISSING && s.follows(latePartsCloseHosts):
+		return "nodes of the driver are missing in /dev, so CUDA cannot start; run nvidia-smi and 'nvidia-modprobe -u -c 0' as root"
+	case driver == musterv1.GPU_DRIVER_MISSING:
 		return "nvidia-smi finds no driver; install or load the driver"
-	case musterv1.GPU_DRIVER_MISMATCHED:
+	case driver == musterv1.GPU_DRIVER_MISMATCHED:
 		return "nvidia-smi reports a version mismatch of driver and library; reload the driver, or reboot the machine"
 	default:
 		return "the driver serves no new process after the fault of a GPU of this machine; reboot the machine"

@@ -15,8 +15,8 @@ import (
 //   - A plan has put several places of one job on a host. They all get GPUs within the smallest
 //     group that has enough for the whole job.
 //   - A host that has just joined sends its first report, and so the positions of its GPUs. The
-//     places that it has got meanwhile are provisional, and their orders have waited for that report
-//     (rules_gpu_inventory.go). The job with the most GPUs chooses first.
+//     places that it has got meanwhile are provisional, and their orders have waited for that
+//     report (rules_gpu_inventory.go). The job with the most GPUs chooses first.
 //
 // For example, a host has two sockets with the GPUs 0-3 and 4-7, and GPU 0 is taken. Two places of
 // two would get 2-3 and 4-5 by themselves. Together they get 4-5 and 6-7.

@@ -75,7 +75,7 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 	}
 	isLastOfPlace := ordered == 1
 	// The cordon of an unfit host is an event already.
-	needsEvent := s.isUnwellExit(exit) || isMissingUserExit(w, exit) || s.isLateExit(exit)
+	needsEvent := s.isUnwellExit(exit) || isMissingUserExit(w, exit)
 	if isLastOfPlace && needsEvent {
 		text := "because " + rec.machine() + " could not start it: " + exit.Failure
 		s.emitMember(w, musterv1.Event_KIND_RESTARTED, rec, text)
@@ -138,7 +138,7 @@ func (s *State) retryRefusedRanks(w *world, rank uint32) {
 		return
 	}
 	mayBeUnfit := s.hostAt(p.Host).rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED
-	mayHaveRefused := mayBeUnfit || w.rec.Refusals != 0 || LacksUser(w.rec, p.Host) || IsLateFor(w.rec, p.Host)
+	mayHaveRefused := mayBeUnfit || w.rec.Refusals != 0 || LacksUser(w.rec, p.Host) || wasLateFor(w.rec, p.Host)
 	if !mayHaveRefused {
 		return
 	}
@@ -354,9 +354,11 @@ func (s *State) mayHaveStarted(w *world, moving *musterv1.PlaceRecord) bool {
 }
 
 // missesPeers reports whether a program has failed while ranks that it needs wait for another host,
-// because their host was unwell. The bound on refusals also bounds these failures. exit may be nil.
+// because their host was unwell or late. The bound on refusals, or the grace of that host, also
+// bounds these failures. exit may be nil.
 func (s *State) missesPeers(w *world, exit *musterv1.Exit) bool {
-	peersAwaitHost := w.rec.Refusals > 0 && len(w.vacant) > 0 && w.rec.Stop == 0
+	wasRefused := w.rec.Refusals > 0 || w.rec.LateHosts != nil
+	peersAwaitHost := wasRefused && len(w.vacant) > 0 && w.rec.Stop == 0
 	ranAndEnded := exit != nil && !exit.Lost && !wasNotStarted(exit)
 	return peersAwaitHost && ranAndEnded && !s.areIndependent(w.rec)
 }
@@ -569,7 +571,8 @@ func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failureLimit int
 }
 
 // worldAvoidsHost reports whether a world has a reason of its own to avoid h: a missing path, at
-// least failureLimit failures, or a missing Unix user. lacking is Lacking(w).
+// least failureLimit failures, a missing Unix user, or a late start. lacking is Lacking(w).
 func worldAvoidsHost(w *musterv1.WorldRecord, h *host, lacking []string, failureLimit int) bool {
-	return slices.Contains(lacking, h.name) || FailuresOn(w, h.name) >= failureLimit || LacksUser(w, h.rec.Number)
+	hasRefused := LacksUser(w, h.rec.Number) || wasLateFor(w, h.rec.Number)
+	return slices.Contains(lacking, h.name) || FailuresOn(w, h.name) >= failureLimit || hasRefused
 }

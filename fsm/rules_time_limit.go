@@ -66,7 +66,7 @@ func (s *State) trackRunTime(w *world) {
 
 // countsAsRunning reports whether the time of w, which has hosts, counts toward its time limit.
 func (s *State) countsAsRunning(w *world, hasMaxGrace bool) bool {
-	if s.scriptAwaitsNodes(w) {
+	if s.scriptAwaitsNodes(w) || s.onlyAwaitsLateHost(w) {
 		return false
 	}
 	mayStartRanks := w.rec.PausedUntilNs == 0 && len(w.vacant) == 0 && !w.rec.AwaitsRoles

@@ -62,8 +62,8 @@ const (
 	hostsMayBeLate = version7
 	// Before, nothing noted that a host had returned with fewer GPUs.
 	missingGPUsAreNoted = version7
-	// Before, a fabric that was not ready had the text of a driver that needs a reboot.
-	fabricsCloseHosts = version7
+	// Before, a late fabric or a missing node had the text of a driver that needs a reboot.
+	latePartsCloseHosts = version7
 	// Before, each place got its GPUs by itself, and kept them if their positions came later.
 	placesAreRegrouped = version7
 )

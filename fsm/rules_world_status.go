@@ -282,7 +282,7 @@ func (s *State) setDetailedCondition(w *world, status musterv1.Status, reason st
 		if isLive {
 			endTrouble(rec, was)
 			rec.Refusals = 0
-			forgetLateHosts(rec)
+			s.settleLateHosts(rec)
 			if rec.Spec.GetElastic() == nil {
 				rec.HostsWithoutUser = nil
 			}
@@ -357,6 +357,9 @@ func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 		applies = !rec.Condition.WasLive
 	}
 	since = afterImageWait(rec, since)
+	if rec.LateHosts != nil && !includesWait {
+		since = max(since, rec.LateHosts.UntilNs)
+	}
 	return s.withGrace(since + rec.Timeouts.StartNs), applies && !rec.AwaitsRoles && !rec.AwaitsImage
 }
 

@@ -79,7 +79,7 @@ func init() {
 		act:      onLiving((*State).evictUnstarted),
 		explain:  fixedText("it is evicted unless it is Live by then"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
-			return worldTimes{&rec.Condition.SinceNs, attemptSince(rec), ifSet(&rec.ImageWaitEndedNs)}
+			return worldTimes{&rec.Condition.SinceNs, attemptSince(rec), ifSet(&rec.ImageWaitEndedNs), endOfLatePause(rec)}
 		},
 	}, {
 		kind:  TimerEviction,
@@ -255,10 +255,7 @@ func init() {
 		act:      onLiving((*State).retryLateHosts),
 		explain:  fixedText("it may try the hosts again that have just started"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
-			if rec.LateHosts == nil {
-				return worldTimes{}
-			}
-			return worldTimes{ifSet(&rec.LateHosts.UntilNs)}
+			return worldTimes{endOfLatePause(rec)}
 		},
 	}}
 }

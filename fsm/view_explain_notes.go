@@ -360,7 +360,7 @@ func (s *State) explainUnixUser(r *musterv1.ExplainResponse, w *world) {
 
 // explainLateHosts notes what a machine that has just started still lacks.
 func explainLateHosts(r *musterv1.ExplainResponse, w *world) {
-	if late := w.rec.LateHosts; late != nil {
+	if late := w.rec.LateHosts; late != nil && !w.isLive() {
 		addNote(r, "a host that has just started is not ready for it: %s", late.Reason)
 	}
 }

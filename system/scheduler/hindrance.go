@@ -44,9 +44,11 @@ const (
 func (h hindrance) isLasting() bool   { return h >= isTooSmall }
 func (h hindrance) isTemporary() bool { return h != noHindrance && !h.isLasting() }
 
-// offeredView is the room of an idle host with all its GPUs, including those that are out.
+// offeredView is the room of an idle host with all its GPUs, including those that are out or
+// missing.
 func offeredView(n *node) fsm.Room {
-	return fsm.RoomOf(n.Record.Spec).Plus(fsm.Room{Slots: n.Allowance})
+	expected := int64(n.Record.ExpectedGpus)
+	return fsm.RoomOf(n.Record.Spec).Max(fsm.Room{Slots: expected, GPUs: expected}).Plus(fsm.Room{Slots: n.Allowance})
 }
 
 // hindranceOn returns the hindrance of w on a host, which may be nil. w must not stand for a gang.
@@ -94,7 +96,7 @@ func (w *world) placesIn(n *node, room view) int {
 var hindranceWords = [...]string{
 	hasGPUsOut:          "has GPUs out of service",
 	hasSurvivor:         "still has a process of its last attempt",
-	isLate:              "has just started, and lacks its Unix user or a directory",
+	isLate:              "has just started, and is not ready for it",
 	isLost:              "is lost",
 	isSetAside:          "is set aside",
 	isCordoned:          "is cordoned",

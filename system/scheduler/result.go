@@ -376,9 +376,7 @@ func (p *pass) whyIdleHostsFail(w *world, v *verdict) string {
 	case len(w.lacking) > 0:
 		hosts := strings.Join(w.lacking, " and ")
 		return "its program or directory is missing on " + hosts + ", and no other host in service can run it"
-	case w.hasLateHosts():
-		return "a host that has just started is not ready for it: " + w.Record.LateHosts.Reason
-	case outOfService != "" && p.fitsInAllHosts(w):
+	case outOfService != "" && (w.hasLateHosts() || p.fitsInAllHosts(w)):
 		return "too little capacity is in service: " + outOfService
 	case ranks == 0:
 		return "no host has " + printEach(w.demand.Each)

@@ -163,7 +163,7 @@ func (w *world) deriveDemand() {
 }
 
 // hasLateHosts reports whether w avoids hosts that have just started.
-func (w *world) hasLateHosts() bool { return len(w.Record.LateHosts.GetHosts()) > 0 }
+func (w *world) hasLateHosts() bool { return w.Record.LateHosts.GetIsPausing() }
 
 // kind is all that decides whether a world without hosts fits, and whom it may preempt.
 type kind struct {

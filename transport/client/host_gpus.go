@@ -94,6 +94,7 @@ func sendableMemory(memory *musterv1.GPUMemory) *musterv1.GPUMemory {
 	sendable := proto.CloneOf(memory)
 	sendable.Boot = gpuText(memory.Boot)
 	if f := memory.Out; f != nil {
+		// Omits Host, Device, AtNs: the leader sets them.
 		sendable.Out = &musterv1.GPUFault{Kind: f.Kind, Xid: f.Xid, AtUnixMs: f.AtUnixMs}
 	}
 	return sendable
@@ -220,8 +221,8 @@ func (s *session) sendGPUs(runs []*musterv1.HeldRank) {
 		if s.rules < gpuLocalityRules {
 			omitLocalities(report)
 		}
-		if s.rules < gpuFabricRules {
-			omitFabric(report)
+		if s.rules < gpuLatePartsRules {
+			omitLateParts(report)
 		}
 		seq := s.gpus.sent
 		s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Gpus{Gpus: report}}, func() {
@@ -241,7 +242,7 @@ func (l *gpuLane) followRules(rules uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reaches := func(version uint32) bool { return l.rules != 0 && l.rules < version && rules >= version }
-	isUpgrade := reaches(gpuDriverRules) || reaches(gpuLocalityRules) || reaches(gpuFabricRules)
+	isUpgrade := reaches(gpuDriverRules) || reaches(gpuLocalityRules) || reaches(gpuLatePartsRules)
 	if isUpgrade && len(l.inventory) > 0 {
 		l.seq++
 		l.described = l.seq
@@ -260,14 +261,14 @@ func omitLocalities(report *musterv1.GPUReport) {
 	}
 }
 
-// gpuFabricRules is the first version of the rules that knows GPU_DRIVER_FABRIC_NOT_READY.
-const gpuFabricRules = 7
+// gpuLatePartsRules is the first version of the rules that knows of late fabrics and nodes.
+const gpuLatePartsRules = 7
 
-// omitFabric reports a fabric that is not ready as a missing driver, which closes the GPUs too.
-func omitFabric(report *musterv1.GPUReport) {
+// omitLateParts reports a late fabric or node as a missing driver, which closes the GPUs too.
+func omitLateParts(report *musterv1.GPUReport) {
 	report.Gpus = slices.Clone(report.Gpus) // the lane shares the list and its elements
 	for i, g := range report.Gpus {
-		if g.Driver == musterv1.GPU_DRIVER_FABRIC_NOT_READY {
+		if g.Driver == musterv1.GPU_DRIVER_FABRIC_NOT_READY || g.Driver == musterv1.GPU_DRIVER_NODES_MISSING {
 			report.Gpus[i] = proto.CloneOf(g)
 			report.Gpus[i].Driver = musterv1.GPU_DRIVER_MISSING
 		}

@@ -111,8 +111,8 @@ func TestSetGPUs_KeepsEachFieldUnderTheNewestRules(t *testing.T) {
 	report := m.host.gpus.next(&gpuPace{}, nil, time.Now(), false)
 	require.True(t, proto.Equal(gpu, report.Gpus[0]), "%v", report)
 
-	omitFabric(report)
+	omitLateParts(report)
 	needed, field := version.Needed(report)
-	require.Less(t, needed, uint32(gpuFabricRules), field)
+	require.Less(t, needed, uint32(gpuLatePartsRules), field)
 	require.Equal(t, musterv1.GPU_DRIVER_MISSING, report.Gpus[0].Driver)
 }

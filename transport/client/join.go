@@ -56,9 +56,9 @@ type MemberConfig struct {
 	// Offer is what a host offers. Its slots are required. A host gets ranks of a world without a
 	// program only if Offer.Worlds names that world.
 	Offer *musterv1.HostSpec
-	// FormerGPUs is the number of devices that the previous agent of this machine offered. If Offer has
-	// fewer, the cluster raises an alarm. It applies only to the first join, and rules before version
-	// 7 ignore it.
+	// FormerGPUs is the number of devices that the previous agent of this machine offered. If Offer
+	// has fewer, the cluster raises an alarm. It applies only to the first join, and rules before
+	// version 7 ignore it.
 	FormerGPUs int
 	// Check checks a host after HostHandler.Accept and before the rank is started; nil = none. It is
 	// called on a goroutine of its own, so it holds up no other order. Its error counts as one of

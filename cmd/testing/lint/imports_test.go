@@ -168,7 +168,7 @@ var rules = []rule{
 		may: []string{
 			in + "slurm", child + "keeper", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
 			child + "container", sys + "userpath", "transport/image", sys + "exe", sys + "peer", sys + "pmi", sys + "proc", sys + "pythonpath",
-			"github.com/creack/pty", "fsm",
+			"github.com/creack/pty",
 		},
 	},
 	{packages: []string{sys + "atomicfile", sys + "pythonpath", in + "console", "system/output/bounds"}, may: []string{"std"}},

@@ -43,7 +43,7 @@ var pathCalls = map[string]int{
 	// those that can hang.
 	"agent/exec_streams": 1, "hardware/capacity": 1, "hardware/capacity_linux": 1, "hardware/devices": 1, "hardware/devices_amd": 3,
 	"hardware/processors": 1, "stacks/dump": 2, "stacks/thread": 3,
-	"gpu/amd": 2, "gpu/inventory": 6,
+	"gpu/amd": 2, "gpu/inventory": 6, "gpu/late": 2,
 	"keeper/caller_binary": 2, "keeper/caller_families": 3, "keeper/caller_find": 8, "keeper/caller_orphans": 3,
 	"keeper/caller_standby": 2, "keeper/keeper_fault": 1, "keeper/keeper_files": 1, "keeper/keeper_group": 2,
 	"keeper/keeper_guard": 2, "keeper/keeper_inherit_linux": 1, "keeper/keeper_kernel_log": 2, "keeper/keeper_main": 2,

@@ -107,6 +107,7 @@ class GPU(Message):
     DRIVER_MISMATCHED: b.int
     DRIVER_NEEDS_REBOOT: b.int
     DRIVER_FABRIC_NOT_READY: b.int
+    DRIVER_NODES_MISSING: b.int
     device: b.str
     uuid: b.str
     pci_address: b.str
@@ -610,6 +611,7 @@ class Event(Message):
     KIND_GPU: b.int
     KIND_SLOW: b.int
     KIND_ACTOR_RECOVERED: b.int
+    KIND_HOST_LATE: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -2588,7 +2590,8 @@ class SpawnOrder(Message):
     shares_error_file: b.bool
     time_left_ns: b.int
     accepts_late_host: b.bool
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ..., accepts_late_host: b.bool | None = ...) -> None: ...
+    misses_gpus: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ..., accepts_late_host: b.bool | None = ..., misses_gpus: b.bool | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

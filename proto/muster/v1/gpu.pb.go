@@ -34,8 +34,10 @@ const (
 	// A GPU for which the host has no device has left the bus, or needs a reboot.
 	GPU_DRIVER_NEEDS_REBOOT GPU_Driver = 3
 	// The GPUs have not registered with their NVSwitch fabric. Under older rules, SDKs send
-	// DRIVER_MISSING instead.
+	// DRIVER_MISSING instead of this and the next value.
 	GPU_DRIVER_FABRIC_NOT_READY GPU_Driver = 700
+	// A node that CUDA needs is missing in /dev.
+	GPU_DRIVER_NODES_MISSING GPU_Driver = 701
 )
 
 // Enum value maps for GPU_Driver.
@@ -46,6 +48,7 @@ var (
 		2:   "DRIVER_MISMATCHED",
 		3:   "DRIVER_NEEDS_REBOOT",
 		700: "DRIVER_FABRIC_NOT_READY",
+		701: "DRIVER_NODES_MISSING",
 	}
 	GPU_Driver_value = map[string]int32{
 		"DRIVER_UNSPECIFIED":      0,
@@ -53,6 +56,7 @@ var (
 		"DRIVER_MISMATCHED":       2,
 		"DRIVER_NEEDS_REBOOT":     3,
 		"DRIVER_FABRIC_NOT_READY": 700,
+		"DRIVER_NODES_MISSING":    701,
 	}
 )
 
@@ -642,7 +646,7 @@ var File_muster_v1_gpu_proto protoreflect.FileDescriptor
 
 const file_muster_v1_gpu_proto_rawDesc = "" +
 	"\n" +
-	"\x13muster/v1/gpu.proto\x12\tmuster.v1\"\xce\x03\n" +
+	"\x13muster/v1/gpu.proto\x12\tmuster.v1\"\xe9\x03\n" +
 	"\x03GPU\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\tR\x06device\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x1f\n" +
@@ -654,13 +658,14 @@ const file_muster_v1_gpu_proto_rawDesc = "" +
 	"\x06driver\x18\x90\x03 \x01(\x0e2\x15.muster.v1.GPU.DriverR\x06driver\x12\x15\n" +
 	"\x05split\x18\x91\x03 \x01(\bR\x05split\x12-\n" +
 	"\x06memory\x18\x92\x03 \x01(\v2\x14.muster.v1.GPUMemoryR\x06memory\x123\n" +
-	"\blocality\x18\xd8\x04 \x01(\v2\x16.muster.v1.GPULocalityR\blocality\"\x82\x01\n" +
+	"\blocality\x18\xd8\x04 \x01(\v2\x16.muster.v1.GPULocalityR\blocality\"\x9d\x01\n" +
 	"\x06Driver\x12\x16\n" +
 	"\x12DRIVER_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eDRIVER_MISSING\x10\x01\x12\x15\n" +
 	"\x11DRIVER_MISMATCHED\x10\x02\x12\x17\n" +
 	"\x13DRIVER_NEEDS_REBOOT\x10\x03\x12\x1c\n" +
-	"\x17DRIVER_FABRIC_NOT_READY\x10\xbc\x05\"\x82\x01\n" +
+	"\x17DRIVER_FABRIC_NOT_READY\x10\xbc\x05\x12\x19\n" +
+	"\x14DRIVER_NODES_MISSING\x10\xbd\x05\"\x82\x01\n" +
 	"\vGPULocality\x12\x1b\n" +
 	"\x06socket\x18\x01 \x01(\rH\x00R\x06socket\x88\x01\x01\x12 \n" +
 	"\tnuma_node\x18\x02 \x01(\rH\x01R\bnumaNode\x88\x01\x01\x12\x1b\n" +

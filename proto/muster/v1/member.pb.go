@@ -997,8 +997,10 @@ type SpawnOrder struct {
 	TimeLeftNs *int64 `protobuf:"varint,540,opt,name=time_left_ns,json=timeLeftNs,proto3,oneof" json:"time_left_ns,omitempty"`
 	// The host may refuse this order with Exit.host_is_late.
 	AcceptsLateHost bool `protobuf:"varint,700,opt,name=accepts_late_host,json=acceptsLateHost,proto3" json:"accepts_late_host,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The host has fewer GPUs than before, and the rank would have got the missing ones unasked.
+	MissesGpus    bool `protobuf:"varint,701,opt,name=misses_gpus,json=missesGpus,proto3" json:"misses_gpus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SpawnOrder) Reset() {
@@ -1293,6 +1295,13 @@ func (x *SpawnOrder) GetTimeLeftNs() int64 {
 func (x *SpawnOrder) GetAcceptsLateHost() bool {
 	if x != nil {
 		return x.AcceptsLateHost
+	}
+	return false
+}
+
+func (x *SpawnOrder) GetMissesGpus() bool {
+	if x != nil {
+		return x.MissesGpus
 	}
 	return false
 }
@@ -4640,8 +4649,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xe7\n" +
-	"\n" +
+	"\x04what\"\x89\v\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -4692,7 +4700,9 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x11shares_error_file\x18\x92\x03 \x01(\bR\x0fsharesErrorFile\x12&\n" +
 	"\ftime_left_ns\x18\x9c\x04 \x01(\x03H\x00R\n" +
 	"timeLeftNs\x88\x01\x01\x12+\n" +
-	"\x11accepts_late_host\x18\xbc\x05 \x01(\bR\x0facceptsLateHostB\x0f\n" +
+	"\x11accepts_late_host\x18\xbc\x05 \x01(\bR\x0facceptsLateHost\x12 \n" +
+	"\vmisses_gpus\x18\xbd\x05 \x01(\bR\n" +
+	"missesGpusB\x0f\n" +
 	"\r_time_left_ns\"\xf0\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +

@@ -3004,17 +3004,19 @@ func (x *WorldRecord) GetLateHosts() *LateHosts {
 	return nil
 }
 
-// LateHosts are the hosts that a world avoids for a moment, since their machines are still starting.
+// LateHosts are the hosts that have refused a world, since their machines were still starting.
 type LateHosts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Numbers of the hosts; at most 4,096. Empty while the world tries them again.
+	// Numbers of the hosts; at most 4,096.
 	Hosts []uint32 `protobuf:"varint,1,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
-	// Clock at which the world tries them again, nanoseconds; 0 if `hosts` is empty.
-	UntilNs int64 `protobuf:"varint,2,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
-	// Length of the latest pause, nanoseconds.
-	PauseNs int64 `protobuf:"varint,3,opt,name=pause_ns,json=pauseNs,proto3" json:"pause_ns,omitempty"`
+	// The world does not try these hosts at present.
+	IsPausing bool `protobuf:"varint,2,opt,name=is_pausing,json=isPausing,proto3" json:"is_pausing,omitempty"`
+	// Clock at the end of the present or latest pause, nanoseconds.
+	UntilNs int64 `protobuf:"varint,3,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	// Length of that pause, nanoseconds.
+	PauseNs int64 `protobuf:"varint,4,opt,name=pause_ns,json=pauseNs,proto3" json:"pause_ns,omitempty"`
 	// The latest refusal, for display; at most 1 KiB.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3054,6 +3056,13 @@ func (x *LateHosts) GetHosts() []uint32 {
 		return x.Hosts
 	}
 	return nil
+}
+
+func (x *LateHosts) GetIsPausing() bool {
+	if x != nil {
+		return x.IsPausing
+	}
+	return false
 }
 
 func (x *LateHosts) GetUntilNs() int64 {
@@ -5586,12 +5595,14 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x12REGROUPING_LEAVING\x10\x01\x12\x15\n" +
 	"\x11REGROUPING_QUEUED\x10\x02\x12\x14\n" +
 	"\x10REGROUPING_SPARE\x10\x03B\x18\n" +
-	"\x16_log_file_note_attempt\"o\n" +
+	"\x16_log_file_note_attempt\"\x8e\x01\n" +
 	"\tLateHosts\x12\x14\n" +
-	"\x05hosts\x18\x01 \x03(\rR\x05hosts\x12\x19\n" +
-	"\buntil_ns\x18\x02 \x01(\x03R\auntilNs\x12\x19\n" +
-	"\bpause_ns\x18\x03 \x01(\x03R\apauseNs\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xff\x01\n" +
+	"\x05hosts\x18\x01 \x03(\rR\x05hosts\x12\x1d\n" +
+	"\n" +
+	"is_pausing\x18\x02 \x01(\bR\tisPausing\x12\x19\n" +
+	"\buntil_ns\x18\x03 \x01(\x03R\auntilNs\x12\x19\n" +
+	"\bpause_ns\x18\x04 \x01(\x03R\apauseNs\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\"\xff\x01\n" +
 	"\vPlannedMove\x12 \n" +
 	"\vdeadline_ns\x18\xe0\x02 \x01(\x03R\n" +
 	"deadlineNs\x12\x1c\n" +

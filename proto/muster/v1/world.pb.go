@@ -960,6 +960,8 @@ const (
 	Event_KIND_SLOW Event_Kind = 450
 	// Failed actors of a member have recovered.
 	Event_KIND_ACTOR_RECOVERED Event_Kind = 690
+	// A host that has just started is not ready for a world, which waits or moves.
+	Event_KIND_HOST_LATE Event_Kind = 700
 )
 
 // Enum value maps for Event_Kind.
@@ -1000,6 +1002,7 @@ var (
 		311: "KIND_GPU",
 		450: "KIND_SLOW",
 		690: "KIND_ACTOR_RECOVERED",
+		700: "KIND_HOST_LATE",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -1037,6 +1040,7 @@ var (
 		"KIND_GPU":             311,
 		"KIND_SLOW":            450,
 		"KIND_ACTOR_RECOVERED": 690,
+		"KIND_HOST_LATE":       700,
 	}
 )
 
@@ -2109,9 +2113,9 @@ type Exit struct {
 	ByCaller bool `protobuf:"varint,600,opt,name=by_caller,json=byCaller,proto3" json:"by_caller,omitempty"`
 	// The program was killed for lack of memory. Rules before version 6 drop it, and so do events.
 	OutOfMemory bool `protobuf:"varint,650,opt,name=out_of_memory,json=outOfMemory,proto3" json:"out_of_memory,omitempty"`
-	// The host did not start the program, because its machine has just started, and the Unix user or a
-	// directory is not there yet. `failure` has the reason. The world waits or gets another host. Send
-	// it only for an order with SpawnOrder.accepts_late_host.
+	// The host did not start the program, because its machine has just started, and the Unix user, a
+	// path or a GPU is not there yet. `failure` has the reason. The world waits or gets another host.
+	// Send it only for an order with SpawnOrder.accepts_late_host.
 	HostIsLate    bool `protobuf:"varint,700,opt,name=host_is_late,json=hostIsLate,proto3" json:"host_is_late,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4579,7 +4583,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
 	"\bwas_live\x18\x05 \x01(\bR\awasLive\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\x8f\v\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xa4\v\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -4607,7 +4611,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
 	"\x03job\x18\xa2\x02 \x01(\tR\x03job\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xbd\x05\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xd2\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -4647,7 +4651,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rKIND_PRIORITY\x10\x86\x03\x12\r\n" +
 	"\bKIND_GPU\x10\xb7\x02\x12\x0e\n" +
 	"\tKIND_SLOW\x10\xc2\x03\x12\x19\n" +
-	"\x14KIND_ACTOR_RECOVERED\x10\xb2\x05\"Z\n" +
+	"\x14KIND_ACTOR_RECOVERED\x10\xb2\x05\x12\x13\n" +
+	"\x0eKIND_HOST_LATE\x10\xbc\x05\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +

@@ -31,9 +31,10 @@ const (
 // head is the node of rank 0. It also runs the script, and assigns nodes to steps.
 type head struct {
 	*node
-	output *scriptOutput
-	room   *room
-	pins   sync.Map // the look-up of each image's digest, by name; see pinOnce
+	closestGPUs ClosestGPUs
+	output      *scriptOutput
+	room        *room
+	pins        sync.Map // the look-up of each image's digest, by name; see pinOnce
 	// visitingSteps counts the steps of visitors that do not have their end yet.
 	visitingSteps atomic.Int64
 	held          heldJob // only for an allocation
@@ -53,8 +54,8 @@ type head struct {
 }
 
 // runHead runs the script, and ends the job after it.
-func (n *node) runHead(command []string) Ending {
-	h := &head{node: n}
+func (n *node) runHead(command []string, closest ClosestGPUs) Ending {
+	h := &head{node: n, closestGPUs: closest}
 	n.head = h
 	output, err := n.openScriptOutput()
 	if err != nil {
@@ -89,7 +90,7 @@ func (h *head) runScript(command []string) (Status, error) {
 		return Status{}, fmt.Errorf("%v", err) // %v hides the errno, which must not become the exit code
 	}
 	h.links = links
-	h.room = newRoom(nodes)
+	h.room = newRoom(nodes, h.closestGPUs)
 	for i := range nodes { // only the room needs them, and each worker and each srun gets this list
 		nodes[i].GPUPositions = nil
 	}

@@ -86,7 +86,7 @@ func errnoOf(err error) int {
 
 // Run runs a node, and returns its exit code. command is the script with its arguments. The caller
 // closes terminated at SIGTERM, so that a signal before the call is not lost.
-func Run(terminated <-chan struct{}, command []string) (code int, err error) {
+func Run(terminated <-chan struct{}, command []string, closest ClosestGPUs) (code int, err error) {
 	if len(command) == 2 && command[0] == pinArgument { // a child of the head that looks up an image
 		return 0, runPin(command[1])
 	}
@@ -97,7 +97,7 @@ func Run(terminated <-chan struct{}, command []string) (code int, err error) {
 	}
 	var end Ending
 	if n.cfg.Rank == 0 {
-		end = n.runHead(command)
+		end = n.runHead(command, closest)
 	} else {
 		end = n.runWorker()
 	}

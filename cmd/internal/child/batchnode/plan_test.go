@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/slurm"
+	"muster/fsm"
 )
 
 // threeNodes is a job of -N3 --ntasks-per-node=2 -c2 --gres=gpu:2 --mem=1000.
@@ -106,7 +107,7 @@ func TestPlan_LaysOutTasksAsSlurm(t *testing.T) {
 			continue
 		}
 		require.NoError(t, err, line)
-		g, _, err := newRoom(threeNodes()).reserve(t.Context(), p.want, func() { t.Fatal("it waits in an idle job:", line) })
+		g, _, err := newRoom(threeNodes(), fsm.ClosestGPUs).reserve(t.Context(), p.want, func() { t.Fatal("it waits in an idle job:", line) })
 		require.NoError(t, err, line)
 		assert.Equal(t, want, layout(p, g), line)
 	}
@@ -126,7 +127,7 @@ gpu-bind: usable_gres=0x4; bit_alloc=0xC; local_inx=0; global_list=2; local_list
 
 func TestRoom_SharesWaitAndOtherStepsOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRoom(threeNodes())
+		r := newRoom(threeNodes(), fsm.ClosestGPUs)
 		ctx, end := context.WithCancel(t.Context())
 		defer end()
 		type started struct {
@@ -181,7 +182,7 @@ func FuzzPlan(f *testing.F) {
 		if err != nil {
 			return
 		}
-		g, isGranted := newRoom(threeNodes()).take(p.want)
+		g, isGranted := newRoom(threeNodes(), fsm.ClosestGPUs).take(p.want)
 		require.True(t, isGranted)
 		var ids []int
 		for i, node := range g.Nodes {
@@ -196,7 +197,7 @@ func FuzzPlan(f *testing.F) {
 }
 
 func TestRoom_BoundsTheStepsOfANode(t *testing.T) {
-	r := newRoom(threeNodes())
+	r := newRoom(threeNodes(), fsm.ClosestGPUs)
 	w := want{Shares: []slurm.Share{{}}, Candidates: []int{0, 1}, Overlaps: true}
 	var last grant
 	var isGranted bool

@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"muster/cmd/internal/slurm"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -29,8 +28,14 @@ const maxStepsOfNode = 512
 
 var errEnding = errors.New("the job is ending")
 
+// ClosestGPUs chooses count of some free GPUs, as fsm.ClosestGPUs does. The agent imports this
+// package, and must not depend on the state machine.
+type ClosestGPUs func(positions []*musterv1.GPULocality, free []int, count int) []int
+
 // room tracks the free processors, GPUs and memory on the nodes of a job.
 type room struct {
+	closest ClosestGPUs
+
 	mu      sync.Mutex
 	nodes   []nodeRoom
 	steps   int           // the number of the next step
@@ -64,8 +69,8 @@ func (n *nodeRoom) soundGPUs() (all, free int) {
 	return all, free
 }
 
-func newRoom(nodes []Node) *room {
-	r := &room{changed: make(chan struct{})}
+func newRoom(nodes []Node, closest ClosestGPUs) *room {
+	r := &room{closest: closest, changed: make(chan struct{})}
 	for _, n := range nodes {
 		positions := make([]*musterv1.GPULocality, n.Room.GPUs)
 		copy(positions, n.GPUPositions)
@@ -124,7 +129,7 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 	g.Nodes = g.Nodes[:len(w.Shares)]
 	slices.Sort(g.Nodes)
 	for i, node := range g.Nodes {
-		g.GPUs = append(g.GPUs, r.nodes[node].chooseGPUs(w.Shares[i].GPUs, w.Overlaps))
+		g.GPUs = append(g.GPUs, r.nodes[node].chooseGPUs(w.Shares[i].GPUs, w.Overlaps, r.closest))
 		if out := r.nodes[node].gpusOut; out != 0 {
 			if g.GPUsOut == nil {
 				g.GPUsOut = map[int]GPUSet{}
@@ -139,7 +144,7 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 }
 
 // chooseGPUs prefers sound GPUs, and then free ones. Only an overlapping step gets held GPUs.
-func (n *nodeRoom) chooseGPUs(count int, overlaps bool) (chosen []int) {
+func (n *nodeRoom) chooseGPUs(count int, overlaps bool, closest ClosestGPUs) (chosen []int) {
 	type kind struct{ isOut, isHeld bool }
 	for _, wanted := range []kind{{}, {isHeld: true}, {isOut: true}, {isOut: true, isHeld: true}} {
 		if wanted.isHeld && !overlaps {
@@ -152,7 +157,7 @@ func (n *nodeRoom) chooseGPUs(count int, overlaps bool) (chosen []int) {
 			}
 		}
 		if taken := min(count-len(chosen), len(candidates)); taken > 0 {
-			chosen = append(chosen, fsm.ClosestGPUs(n.positions, candidates, taken)...)
+			chosen = append(chosen, closest(n.positions, candidates, taken)...)
 		}
 	}
 	slices.Sort(chosen)

@@ -6,11 +6,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/slurm"
+	"muster/fsm"
 )
 
 func TestRoom_StepsAvoidGPUsThatAreOut(t *testing.T) {
 	two := slurm.Share{GPUs: 2}
-	r := newRoom([]Node{{Room: two}, {Room: two}})
+	r := newRoom([]Node{{Room: two}, {Room: two}}, fsm.ClosestGPUs)
 	r.setGPUsOut(0, 0b11)
 	r.setGPUsOut(1, 0b01)
 	w := want{Shares: []slurm.Share{{GPUs: 1}}, Candidates: []int{0, 1}}

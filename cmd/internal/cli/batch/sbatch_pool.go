@@ -75,13 +75,14 @@ func hostOfPool(view *musterv1.HostView, demand *fsm.Demand) slurm.Host {
 		Domain:     domain,
 		Room: slurm.Share{
 			CPUs:   int(spec.GetMilliCpus() / milliPerCPU),
-			GPUs:   len(spec.GetDevices()),
+			GPUs:   max(len(spec.GetDevices()), int(view.ExpectedGpus)),
 			Memory: int(spec.GetMemoryBytes() / megabyte),
 		},
 	}
 	for _, label := range view.Labels {
 		h.Labels[label.Key] = label.Value
 	}
+	h.GPUsOut = h.Room.GPUs - len(spec.GetDevices()) // those that have not returned yet
 	freeGPUs := 0
 	for _, device := range spec.GetDevices() {
 		switch {

@@ -18,6 +18,7 @@ import (
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/terminal"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -151,7 +152,7 @@ func newNode(c *base.Globals) *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, command []string) error {
 			// Terminated passes on a SIGTERM that arrives before Run catches signals itself.
-			return withExitCode(batchnode.Run(daemon.Terminated(cmd.Context()), command))
+			return withExitCode(batchnode.Run(daemon.Terminated(cmd.Context()), command, fsm.ClosestGPUs))
 		},
 	}
 }

@@ -162,7 +162,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if replaced != "" {
 		keeper.ReapInherited()
 	}
-	knownGPUs := gpu.Nodes() // This comes before the offer, so that no later GPU is missed.
+	knownGPUs := gpu.Count() // This comes before the offer, so that no later GPU is missed.
 	hangups := catchHangups(!f.isReserved())
 	service := daemon.TakeSystemd()
 	// The flags are checked first, so that a wrong one does not use up an invitation.

@@ -41,8 +41,8 @@ func endOfBootGrace(state *statedir.Dir, service *daemon.Systemd, inherited stri
 	return 0
 }
 
-// presentDevices returns the devices of --devices that the machine has now, if an earlier agent has
-// joined with the same list. Otherwise a missing device is a mistake, and it returns them all.
+// presentDevices returns those of the asked devices that the machine has now, if an earlier agent
+// had the same list. Otherwise a missing device is a mistake, and it returns them all.
 func (f *hostFlags) presentDevices(asked []string) []string {
 	last := statedir.ReadLastJoin(machine.Local(), f.stateDir)
 	if !slices.Equal(last.AskedDevices, asked) {
@@ -54,19 +54,15 @@ func (f *hostFlags) presentDevices(asked []string) []string {
 	})
 }
 
-// reloadForNewGPUs makes the agent replace itself once the machine has GPUs whose nodes known lacks.
-// The slots, the label, the fence and the variables of ranks all derive from the GPUs, and a start
-// sets them together. The ranks keep running.
-func reloadForNewGPUs(ctx context.Context, known []string, running *agent.Agent, hangups chan<- os.Signal, log hclog.Logger) {
-	isWaiting := false
-	for gpu.AwaitNewNodes(ctx, known) {
-		if running.MayTakeNewGPUs() && running.CheckHandover() == nil {
+// reloadForNewGPUs makes the agent replace itself once the machine has more GPUs than known. The
+// slots, the label, the fence and the variables of ranks all derive from the GPUs, and a start sets
+// them together. The ranks keep running.
+func reloadForNewGPUs(ctx context.Context, known int, running *agent.Agent, hangups chan<- os.Signal, log hclog.Logger) {
+	for gpu.AwaitMore(ctx, known) {
+		if running.CheckHandover() == nil {
 			log.Info("further GPUs have appeared")
 			hangups <- syscall.SIGHUP
-			known = gpu.Nodes() // in case the replacement fails
-		} else if !isWaiting {
-			isWaiting = true
-			log.Warn("further GPUs have appeared; this host offers them when its running ranks have ended")
+			known = gpu.Count() // in case the replacement fails
 		}
 	}
 }

@@ -177,9 +177,12 @@ func resolveDir(flag, given string) (string, error) {
 // maxSlots is the greatest number of ranks that a host may run at once.
 const maxSlots = 4096
 
-// askedDevices returns the devices that --devices lists by name.
+// askedDevices returns the devices that --devices selects.
 func (f *hostFlags) askedDevices() []string {
-	if f.devices == "auto" || f.devices == "none" {
+	switch f.devices {
+	case "auto":
+		return hardware.Devices()
+	case "none":
 		return nil
 	}
 	return hardware.ParseDevices(f.devices)
@@ -189,9 +192,6 @@ func (f *hostFlags) askedDevices() []string {
 func (f *hostFlags) offer() *musterv1.HostSpec {
 	offer := &musterv1.HostSpec{Slots: f.slots, Devices: f.presentDevices(f.askedDevices())}
 	offer.MilliCpus, offer.MemoryBytes = uint32(f.cpus), uint64(f.memory)
-	if f.devices == "auto" {
-		offer.Devices = hardware.Devices()
-	}
 	for _, world := range f.worlds {
 		offer.Worlds = append(offer.Worlds, &musterv1.ReservedWorld{World: world})
 	}

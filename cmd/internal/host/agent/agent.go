@@ -160,7 +160,7 @@ func (a *Agent) CheckHandover() error {
 	if len(a.all()) > 0 && a.cfg.State.WasEmptied() {
 		return errors.New("its state directory was emptied, so the next agent would stop its programs; try again when they have ended")
 	}
-	return nil
+	return a.checkGPUNumbers()
 }
 
 // Status returns the Summary, followed by whatever the agent is waiting for.

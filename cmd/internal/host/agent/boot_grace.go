@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
+	"syscall"
 	"time"
 
 	"muster/cmd/internal/host/machine"
@@ -15,14 +17,15 @@ import (
 
 // After a boot, the directory service and network file systems may be later than the agent. Their
 // absence looks like a deleted user or a mistyped path. So until Config.GraceEnd the agent refuses
-// such a rank as late, and its world waits or moves instead of failing.
+// such a rank as late, and its world waits or moves instead of failing. So it does with a job
+// that names no GPUs, and would silently run without those that a late driver has yet to provide.
 //
 // The agent looks before it confirms the order. The other hosts of the world wait for the port of
 // rank 0 until then, so even a world without a restart policy can still move.
 
 // lookTimeout bounds the wait for a file system. After it the keeper meets the same mount, and
 // tells the user which path it waits for.
-const lookTimeout = 2 * time.Second
+const lookTimeout = 10 * time.Second
 
 // submitDirVariable has the directory in which `muster submit` ran.
 const submitDirVariable = "MUSTER_SUBMIT_DIR"
@@ -43,33 +46,31 @@ func (a *Agent) refuseAsLate(rank *client.Rank, lack error) error {
 	return lateError{lack}
 }
 
-// checkPaths refuses a rank as late if one of its paths is missing. Call it after checkUser.
-func (a *Agent) checkPaths(rank *client.Rank) error {
+// checkLateParts refuses a rank as late if its GPUs or paths are missing. Call it after checkUser.
+func (a *Agent) checkLateParts(rank *client.Rank) error {
 	if !a.mayBeLateFor(rank.Order) {
 		return nil
+	}
+	if rank.Order.GetMissesGpus() {
+		return a.refuseAsLate(rank, errors.New("GPUs that the job would get have not appeared yet"))
 	}
 	u, err := a.users.ofOrder(rank.Order)
 	if err != nil {
 		return nil // the start reports that
 	}
+	var user *syscall.Credential
+	if u != nil {
+		user = &u.Credential
+	}
+	reader := a.machine.NewReader()
+	defer reader.Close()
+	defer time.AfterFunc(lookTimeout, reader.Close).Stop()
 	for _, needed := range neededPaths(a.cfg.withOwnExec(rank.Order).GetExec(), u) {
-		if a.lacks(u, needed.path) {
+		if _, err := reader.Follow(user, needed.path, 0); errors.Is(err, fs.ErrNotExist) {
 			return a.refuseAsLate(rank, fmt.Errorf("%s %q does not exist yet", needed.role, needed.path))
 		}
 	}
 	return nil
-}
-
-// lacks reports whether a path is missing, or on a file system that cannot be mounted.
-func (a *Agent) lacks(u *machine.User, path string) bool {
-	result := make(chan error, 1)
-	go func() { result <- a.machine.Reach(u, path) }()
-	select {
-	case err := <-result:
-		return err != nil && !errors.Is(err, fs.ErrPermission)
-	case <-time.After(lookTimeout):
-		return false
-	}
 }
 
 // neededPath is a path of the host without which a program cannot start.
@@ -81,12 +82,16 @@ func neededPaths(exec *musterv1.Exec, u *machine.User) (paths []neededPath) {
 	if dir != "" && (ofImage == nil || isOfHost(dir, exec, u)) {
 		paths = append(paths, neededPath{"working directory", dir})
 	}
-	// A missing file in a directory that exists is a mistake, and no late mount.
-	if ofImage == nil && exec.GetScript() == "" && filepath.IsAbs(exec.GetProgram()) {
-		paths = append(paths, neededPath{"program directory", filepath.Dir(exec.GetProgram())})
+	// The working directory may be a mount point, which exists before its file system does.
+	program := exec.GetProgram()
+	if strings.Contains(program, "/") && !filepath.IsAbs(program) {
+		program = filepath.Join(dir, program) // still relative in an upload, whose files come later
+	}
+	if ofImage == nil && exec.GetScript() == "" && filepath.IsAbs(program) {
+		paths = append(paths, neededPath{"program", program})
 	}
 	if filepath.IsAbs(ofImage.GetName()) {
-		paths = append(paths, neededPath{"image directory", filepath.Dir(ofImage.GetName())})
+		paths = append(paths, neededPath{"image", ofImage.GetName()})
 	}
 	for _, mount := range ofImage.GetMounts() {
 		paths = append(paths, neededPath{"mount source", mount.GetSource()})

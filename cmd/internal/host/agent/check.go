@@ -57,12 +57,12 @@ func (a *Agent) needsCheck(order *musterv1.SpawnOrder) bool {
 	return a.cfg.Check != "" || order.GetUnixUser() != "" || a.users.fallsBackByName(order) || a.mayBeLateFor(order)
 }
 
-// checkRank looks up the Unix user and the paths of a rank, and runs the host's --check if there is one.
+// checkRank looks up the Unix user and the paths of a rank, and runs the host's --check, if any.
 func (a *Agent) checkRank(ctx context.Context, rank *client.Rank) error {
 	if err := a.checkUser(ctx, rank); err != nil {
 		return err
 	}
-	if err := a.checkPaths(rank); err != nil || a.cfg.Check == "" {
+	if err := a.checkLateParts(rank); err != nil || a.cfg.Check == "" {
 		return err
 	}
 	return a.checks.check(ctx, a.cfg.Check, rank, a.logOf)

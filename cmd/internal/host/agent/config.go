@@ -62,7 +62,7 @@ type Config struct {
 	// GraceEnd is the machine's uptime until which a missing user or directory only delays a rank: see
 	// boot_grace.go. 0 = no grace.
 	GraceEnd time.Duration
-	// AskedDevices are the devices that the operator has listed, of which Offer may lack some.
+	// AskedDevices are the devices that --devices selects, of which Offer may lack some.
 	AskedDevices []string
 	// GPUs says how the devices are observed.
 	GPUs gpu.Options

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,7 +110,7 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 // probeFitness sets the host aside or returns it to service, depending on its probes. oldProblem is
 // why the host is set aside at present, or nil.
 func (a *Agent) probeFitness(ctx context.Context, m *client.Member, oldProblem error) {
-	err := a.probe()
+	err := cmp.Or(a.checkGPUNumbers(), a.probe())
 	if machine.IsFull(err) {
 		a.setUnwell(m, oldProblem, err) // first, since cleaning takes seconds
 		oldProblem = m.Unwell()

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -35,6 +36,7 @@ func (a *Agent) openGPUs(hasRanks bool) (err error) {
 		Processes: a.rankProcesses,
 		Logger:    a.log,
 		Wait:      inventoryWait,
+		HasRanks:  hasRanks,
 	}
 	if hasRanks || !a.cfg.isResumable() {
 		cfg.Wait = shortInventoryWait
@@ -74,9 +76,14 @@ func (a *Agent) positionsOf(devices []string) (positions []*musterv1.GPULocality
 	return positions
 }
 
-// MayTakeNewGPUs reports whether an agent that replaces this one could offer the GPUs that have
-// appeared. It could not while a rank has a GPU whose number they would change.
-func (a *Agent) MayTakeNewGPUs() bool { return a.gpus.KeepsNumbers(a.heldDevices()) }
+// checkGPUNumbers returns an error if GPUs have appeared that change the number of a rank's GPU.
+// The next agent would give that GPU out again, so the host starts no ranks until those have ended.
+func (a *Agent) checkGPUNumbers() error {
+	if !a.gpus.KeepsNumbers(a.heldDevices()) {
+		return errors.New("further GPUs have appeared, and can be offered only when the running GPU jobs have ended")
+	}
+	return nil
+}
 
 func (a *Agent) checkHost(ctx context.Context) error {
 	if a.cfg.Check == "" {

@@ -13,7 +13,8 @@ import (
 // without nvidia-smi the driver counts as working.
 //
 // On a board with NVSwitch, nvidia-smi lists the GPUs before they have registered with the fabric,
-// but CUDA cannot start until then. That counts as trouble of the driver, too.
+// but CUDA cannot start until then. That counts as trouble of the driver, too. So do nodes in /dev
+// that have not returned after a boot: see late.go.
 
 type driverTrouble = musterv1.GPU_Driver
 
@@ -22,6 +23,7 @@ const (
 	driverMissing     = musterv1.GPU_DRIVER_MISSING
 	driverMismatched  = musterv1.GPU_DRIVER_MISMATCHED
 	driverNeedsReboot = musterv1.GPU_DRIVER_NEEDS_REBOOT
+	nodesMissing      = musterv1.GPU_DRIVER_NODES_MISSING
 	fabricNotReady    = musterv1.GPU_DRIVER_FABRIC_NOT_READY
 )
 
@@ -45,27 +47,19 @@ func driverTroubleOf(code int, out string) driverTrouble {
 	}
 }
 
-// awaitsFabric reads the fields fabric.state and fabric.status of a GPU. Both are empty for an older
-// driver, and have a placeholder for a GPU without a fabric or with a fault of its own.
-func awaitsFabric(state, status string) bool {
-	switch state {
-	case "Not Started", "In Progress":
-		return true
-	case "Completed": // the registration has ended, and the status is its result
-		return !slices.Contains([]string{"Success", "", "N/A", "Not Supported", "GPU requires reset"}, strings.Trim(status, "[]"))
-	}
-	return false
-}
-
-// troubleOf returns what an answer shows of the driver, whose trouble so far is present.
-func troubleOf(a answer, present driverTrouble) driverTrouble {
+// troubleOf returns what an answer shows of the driver.
+func (s state) troubleOf(a answer) driverTrouble {
 	switch {
-	case a.unasked: // polling is off, or nvidia-smi is missing
-		return driverWorks
 	case a.driver != driverWorks:
 		return a.driver
-	case len(a.readings) == 0, a.isBasic && present == fabricNotReady:
-		return present // the answer proves nothing
+	case a.lacksNodes:
+		return nodesMissing
+	case a.unasked: // polling is off, or nvidia-smi is missing
+		return driverWorks
+	case a.findsNone && !s.wasPolled(): // the driver is still starting
+		return driverMissing
+	case len(a.readings) == 0, a.isBasic && s.Driver == fabricNotReady:
+		return s.Driver // the answer proves nothing
 	case slices.ContainsFunc(a.readings, func(r reading) bool { return r.awaitsFabric }):
 		return fabricNotReady
 	}
@@ -76,7 +70,7 @@ func troubleOf(a answer, present driverTrouble) driverTrouble {
 // host that lives for one job has no other GPUs to turn to, so it stores nothing. m.mu must be
 // held.
 func (m *Monitor) updateDriver(a answer) (isNew bool) {
-	trouble := troubleOf(a, m.state.Driver)
+	trouble := m.state.troubleOf(a)
 	hasAnswered := a.unasked || len(a.readings) > 0
 	if hasAnswered && trouble == driverWorks {
 		m.driverSeen = time.Now()

@@ -182,3 +182,14 @@ func TestFabric_AnOlderDriverLacksTheFields(t *testing.T) {
 		h.reports("2 NEEDS_REPAIR")
 	})
 }
+
+func TestDriver_FindsNoGPUWhileItStarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t)
+		h.Before("echo No devices were found; exit 6")
+		h.reports(allLackDriver)
+		h.Before("")
+		h.reports(allPresent)
+		require.Equal(t, driverWorks, h.gpus[0].Driver)
+	})
+}

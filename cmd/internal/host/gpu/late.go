@@ -2,8 +2,12 @@ package gpu
 
 import (
 	"context"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"time"
+
+	"muster/cmd/internal/host/hardware"
 )
 
 // The nodes of GPUs may appear after the agent has started, since udev or a daemon of the driver
@@ -13,19 +17,51 @@ import (
 // lookInterval is the time between two looks for new nodes.
 const lookInterval = time.Second
 
-// AwaitNewNodes waits until the machine has a node of a GPU that known lacks, and no further node
-// has appeared for a moment. It returns false if ctx ends first.
-func AwaitNewNodes(ctx context.Context, known []string) bool {
-	isNew := func(node string) bool { return !slices.Contains(known, node) }
-	last := known
+// Count returns how many GPUs of NVIDIA and AMD have a node.
+func Count() int { return len(nvidiaNodes()) + len(hardware.AMDRenderNodes()) }
+
+// AwaitMore waits until Count exceeds known, and no further node has appeared for a moment. It
+// returns false if ctx ends first.
+func AwaitMore(ctx context.Context, known int) bool {
+	var last, counted []string
 	for await(ctx, time.After(lookInterval)) {
 		nodes := Nodes()
-		if slices.Equal(nodes, last) && slices.ContainsFunc(nodes, isNew) {
-			return true
-		}
+		hasSettled := slices.Equal(nodes, last)
 		last = nodes
+		if hasSettled && !slices.Equal(nodes, counted) { // Count opens the nodes, which wakes idle GPUs
+			counted = nodes
+			if Count() > known {
+				return true
+			}
+		}
 	}
 	return false
+}
+
+// neededNodes are patterns of the nodes without which CUDA cannot start.
+var neededNodes = []string{"dev/nvidia[0-9]*", "dev/nvidiactl", "dev/nvidia-uvm"}
+
+// lacksNodes reports whether one of the neededNodes that this machine has had is missing, and ranks
+// cannot create it. A machine that has never had a node may well run jobs that do not need it.
+func (m *Monitor) lacksNodes() (lacks bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, pattern := range neededNodes {
+		found, _ := filepath.Glob(filepath.Join(root, pattern))
+		had := slices.Contains(m.state.HadNodes, pattern)
+		lacks = lacks || (had && len(found) == 0)
+		if !had && len(found) > 0 {
+			m.state.HadNodes = append(m.state.HadNodes, pattern)
+			m.changed.send()
+		}
+	}
+	return lacks && !ranksCreateNodes()
+}
+
+// ranksCreateNodes reports whether CUDA can create missing nodes. It needs a setuid program.
+func ranksCreateNodes() bool {
+	_, err := exec.LookPath("nvidia-modprobe")
+	return err == nil && readPairs(filepath.Join(root, "proc/self/status"))["NoNewPrivs"] != "1"
 }
 
 // KeepsNumbers reports whether some devices would mean the same GPUs to an agent that started now.

@@ -23,19 +23,20 @@ func addNode(t *testing.T, gpu int) {
 	require.NoError(t, os.WriteFile(fmt.Sprintf("%s/dev/nvidia%d", root, gpu), nil, 0o644))
 }
 
-func TestAwaitNewNodes_WaitsUntilNoMoreAppear(t *testing.T) {
+func TestAwaitMore_WaitsUntilNoMoreAppear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root = t.TempDir()
 		addNode(t, 0)
-		known := Nodes()
+		known := Count()
+		put(t, root+"/dev/dri/renderD128", "") // the screen of a server is no GPU
 		hour, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		require.False(t, AwaitNewNodes(hour, known))
+		require.False(t, AwaitMore(hour, known))
 
 		addNode(t, 1)
 		time.AfterFunc(lookInterval*3/2, func() { addNode(t, 2) })
-		require.True(t, AwaitNewNodes(t.Context(), known))
-		require.Len(t, Nodes(), 3)
+		require.True(t, AwaitMore(t.Context(), known))
+		require.Len(t, nvidiaNodes(), 3)
 	})
 }
 
@@ -58,4 +59,24 @@ func TestLateNodes_RenumberOnlyTheGPUsAfterThem(t *testing.T) {
 	for gpu, device := range cfg.Devices {
 		require.Equal(t, fakegpu.Address(gpu), next.cardOf(device).Address)
 	}
+}
+
+func TestLateNodes_CloseTheGPUsOnlyIfTheMachineHasHadThem(t *testing.T) {
+	root = t.TempDir()
+	t.Setenv("PATH", root)
+	addNode(t, 0)
+	m := newMonitor(testConfig("0"))
+	require.False(t, m.lacksNodes())
+	put(t, root+"/dev/nvidia-uvm", "")
+	require.False(t, m.lacksNodes())
+
+	cfg := testConfig("0")
+	cfg.Boot, cfg.Stored = "second", m.encode()
+	m = newMonitor(cfg)
+	require.NoError(t, os.Remove(root+"/dev/nvidia-uvm"))
+	require.True(t, m.lacksNodes())
+	require.NoError(t, os.WriteFile(root+"/nvidia-modprobe", nil, 0o755))
+	require.False(t, m.lacksNodes(), "CUDA creates the node on demand")
+	put(t, root+"/proc/self/status", "NoNewPrivs:\t1\n")
+	require.True(t, m.lacksNodes())
 }

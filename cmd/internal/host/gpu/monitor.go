@@ -39,6 +39,8 @@ type Config struct {
 	Options
 	Devices []string // that the host offers
 	Boot    string   // changes when the machine starts again
+	// HasRanks is true if the agent takes over programs.
+	HasRanks bool
 	// Wait bounds how long Open waits for the first inventory of a boot.
 	Wait time.Duration
 	// Store saves the monitor's state, which the next agent passes as Stored. It is nil for a host
@@ -74,6 +76,7 @@ type state struct {
 	Driver driverTrouble
 	// The next fields outlast a reboot.
 	HadDriverTrouble bool
+	HadNodes         []string          // the neededNodes that an agent has seen
 	Memories         map[string]memory // by card.key
 }
 
@@ -99,6 +102,7 @@ type Monitor struct {
 	state       state
 	hasNews     bool      // the memories may lack the verdicts on some news
 	driverSeen  time.Time // when the driver last worked, or else when the Monitor began
+	awaitsPoll  bool      // see sendInventoryLocked
 	unknown     []record  // the latest records whose addresses no card has yet
 	logged      []string  // faults since loggedSince
 	loggedSince time.Time
@@ -118,7 +122,8 @@ func Open(cfg Config) (*Monitor, error) {
 	if len(nvidiaNodes()) == 0 {
 		amd = hardware.AMDRenderNodes()
 		hasNoSource := len(amd) == 0 && smiErr != nil && cfg.KernelLog == ""
-		if hasNoSource && !m.state.HadDriverTrouble { // after trouble, a Monitor must report its end
+		mayHaveTrouble := m.state.HadDriverTrouble || len(m.state.HadNodes) > 0 // a Monitor must report its start and its end
+		if hasNoSource && !mayHaveTrouble {
 			return nil, nil
 		}
 	}
@@ -154,10 +159,12 @@ func newMonitor(cfg Config) *Monitor {
 	if m.state.Boot != cfg.Boot { // a reboot empties /dev/kmsg, but the offset in a file stays valid
 		m.state = state{
 			Boot: cfg.Boot, Log: position{Offset: m.state.Log.Offset, Tail: m.state.Log.Tail},
-			HadDriverTrouble: m.state.HadDriverTrouble, Memories: m.state.Memories,
+			HadDriverTrouble: m.state.HadDriverTrouble, HadNodes: m.state.HadNodes, Memories: m.state.Memories,
 		}
 	}
 	m.state.forgetOutdatedCards(nvidiaCards())
+	continues := cfg.HasRanks && m.state.wasPolled()
+	m.awaitsPoll = !cfg.isTransient() && !continues
 	return m
 }
 
@@ -169,15 +176,9 @@ func (m *Monitor) Run(ctx context.Context, cluster Cluster) {
 	}
 	next := m.snapshot()
 	m.cluster = cluster
-	// The first inventory lets ranks start. So it waits for the first poll of a boot, which shows the
-	// state of the driver and the fabric, and ends within smi.timeout.
-	awaitsPoll := !m.cfg.isTransient() && !next.wasPolled()
-	switch {
-	case next.hasUnplacedFault(): // a remembered fault must wait until a poll has listed its GPU
-	case awaitsPoll:
-		defer time.AfterFunc(m.smi.timeout, m.sendInventory).Stop() // for an nvidia-smi that outlives SIGKILL
-	default:
+	if !next.hasUnplacedFault() { // a remembered fault must wait until a poll has listed its GPU
 		m.sendInventory()
+		defer time.AfterFunc(m.smi.timeout, m.giveUpFirstPoll).Stop() // for an nvidia-smi that outlives SIGKILL
 	}
 	close(m.attached)
 	if m.cfg.isTransient() {
@@ -234,8 +235,24 @@ func (m *Monitor) sendInventory() {
 	m.sendInventoryLocked()
 }
 
+// giveUpFirstPoll sends the inventory if it still waits for a poll.
+func (m *Monitor) giveUpFirstPoll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.awaitsPoll {
+		m.awaitsPoll = false
+		m.sendInventoryLocked()
+	}
+}
+
 // sendInventoryLocked is sendInventory for a caller that holds m.mu.
+//
+// The first inventory lets ranks start, so it waits for the first poll, which shows the state of
+// the driver and the fabric. Only an agent that takes over from a working one need not wait.
 func (m *Monitor) sendInventoryLocked() {
+	if m.awaitsPoll {
+		return
+	}
 	driver := m.driverTrouble()
 	if driver != driverWorks && !m.state.HadDriverTrouble {
 		m.state.HadDriverTrouble = true

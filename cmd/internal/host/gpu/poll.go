@@ -13,8 +13,8 @@ const (
 	Unknown = -1
 	// DefaultPoll is the usual Options.Poll.
 	DefaultPoll = 30 * time.Second
-	// fabricPoll is the longest time between two polls while the fabric is not ready.
-	fabricPoll = 5 * time.Second
+	// troublePoll is the longest time between two polls while the driver has trouble.
+	troublePoll = 5 * time.Second
 	// leastPause is the shortest pause before a poll that was requested early.
 	leastPause = 100 * time.Millisecond
 	// A sample holds for freshPolls polls, and at least for leastFresh.
@@ -59,6 +59,9 @@ type answer struct {
 	unasked  bool // the poll is off or impossible
 	isBasic  bool // it has only the basicFields, although the driver knows more
 	driver   driverTrouble
+
+	findsNone  bool // the driver has no GPU at all
+	lacksNodes bool // see Monitor.lacksNodes
 }
 
 // Sample returns the last sample of a device, if that is fresh.
@@ -105,6 +108,7 @@ func (m *Monitor) followDriver(ctx context.Context, amd []string, hasInventory w
 		m.busySince = time.Now()
 		m.mu.Unlock()
 		a, usedSMI := m.poll(ctx, amd, installed)
+		a.lacksNodes = len(amd) == 0 && m.lacksNodes()
 		for _, r := range a.readings {
 			m.learn(r.identity)
 		}
@@ -154,14 +158,14 @@ func (m *Monitor) conclude(ctx context.Context, usedSMI bool) {
 func (m *Monitor) pause(ctx context.Context) bool {
 	m.mu.Lock()
 	m.busySince = time.Time{}
-	awaitsFabric := m.state.Driver == fabricNotReady
+	hasTrouble := m.state.Driver != driverWorks
 	m.mu.Unlock()
 	interval := m.cfg.Poll
 	if interval == 0 {
 		interval = DefaultPoll // even without polling, a failed Config.Check must be retried
 	}
-	if awaitsFabric {
-		interval = min(interval, fabricPoll)
+	if hasTrouble {
+		interval = min(interval, troublePoll)
 	}
 	due, cancel := context.WithTimeout(ctx, interval)
 	defer cancel()
@@ -175,6 +179,7 @@ func (m *Monitor) apply(a answer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	driverFails := m.updateDriver(a)
+	m.awaitsPoll = false
 	m.sendInventoryLocked() // The cluster needs the inventory and its memories before the news.
 	if driverFails {
 		m.reportNoDriver()

@@ -19,6 +19,8 @@ const (
 	smiProgram = "nvidia-smi"
 	// smiLostCode is the exit code of nvidia-smi if a GPU has become inaccessible.
 	smiLostCode = 15
+	// smiNoneCode is its exit code if it finds no GPU at all.
+	smiNoneCode = 6
 
 	errorsField  = "ecc.errors.uncorrected.volatile.total"
 	pendingField = "remapped_rows.pending"
@@ -94,6 +96,7 @@ func (s *smi) read(ctx context.Context, fields []string) (answer, error) {
 	a.complete = a.complete && err == nil  // only then is each unlisted GPU known to be lost
 	if exited && len(a.readings) == 0 {
 		a.driver = driverTroubleOf(exit.ExitCode(), out)
+		a.findsNone = exit.ExitCode() == smiNoneCode
 	}
 	hasAnswered := err == nil || exited
 	isUnexplained := hasAnswered && len(a.readings) == 0 && !reportsLost
@@ -167,6 +170,18 @@ func parseReading(line string, fields []string) (r reading, ok bool) {
 		}
 	}
 	return r, r.Address != "" || r.signs[listing] != sound
+}
+
+// awaitsFabric reads the fields fabric.state and fabric.status of a GPU. Both are empty for an
+// older driver, and have a placeholder for a GPU without a fabric or with its own fault.
+func awaitsFabric(state, status string) bool {
+	switch state {
+	case "Not Started", "In Progress":
+		return true
+	case "Completed": // the registration has ended, and the status is its result
+		return !slices.Contains([]string{"Success", "", "N/A", "Not Supported", "GPU requires reset"}, strings.Trim(status, "[]"))
+	}
+	return false
 }
 
 // number returns the number before an optional unit, or Unknown.

@@ -58,8 +58,8 @@ var ErrNoAnswer = errors.New("the directory service of this machine does not ans
 // errUnknownUser begins the error for a name that no source has.
 var errUnknownUser = errors.New("there is no user")
 
-// MayAppear reports whether a lookup that has failed with err may succeed once the directory service
-// is up.
+// MayAppear reports whether a lookup that has failed with err may succeed once the directory
+// service is up.
 func MayAppear(err error) bool { return errors.Is(err, errUnknownUser) || errors.Is(err, ErrNoAnswer) }
 
 // Accounts has the Unix users that worlds have asked for. Safe for concurrent use.

@@ -32,15 +32,6 @@ func (*localMachine) ProbeAs(user *syscall.Credential, dir string) (changed int6
 	return userpath.Probe(user, dir)
 }
 
-func (*localMachine) Reach(u *User, path string) (err error) {
-	var user *syscall.Credential
-	if u != nil {
-		user = &u.Credential
-	}
-	userErr := userpath.As(user, nil, func(files userpath.FS) { _, err = files.Stat(path) })
-	return errors.Join(userErr, err)
-}
-
 func (*localMachine) WriteStart(path string, data []byte) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|unfollowed, 0o600)
 	if err != nil {

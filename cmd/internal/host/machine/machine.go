@@ -100,8 +100,6 @@ type RunFiles interface {
 	Remove(path string) error
 	ProbeAs(user *syscall.Credential, dir string) (changed int64, err error)
 	NewReader() Reader
-	// Reach returns why a user does not find a path. It may hang on a dead mount.
-	Reach(u *User, path string) error
 
 	// WriteStart overwrites the first bytes of a file of the agent, which it creates if need be.
 	// ReadStart returns those bytes, or nothing after an error.

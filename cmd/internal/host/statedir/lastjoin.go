@@ -20,8 +20,8 @@ type LastJoin struct {
 	Servers []string
 	// Stamp identifies the state directory and the boot at the time of the join: see Dir.stamp.
 	Stamp string
-	// GPUs is the number of devices that the host offered, and AskedDevices is what --devices listed.
-	// Releases before v1.6.0 store neither.
+	// GPUs is the number of devices that the host offered, and AskedDevices is what --devices
+	// selected. Releases before v1.6.0 store neither.
 	GPUs         int      `json:",omitempty"`
 	AskedDevices []string `json:",omitempty"`
 }

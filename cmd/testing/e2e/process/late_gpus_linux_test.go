@@ -78,8 +78,13 @@ func TestLateGPUs_AreOfferedAndMissingOnesRaiseAnAlarm(t *testing.T) {
 	c.succeeds("submit", "--name", "cpu", "--gpus", "0", "--", "sh", "-c", "echo began; exec sleep 600")
 	c.shows(`began`, "logs", "cpu")
 	c.succeeds("submit", "--name", "train", "--procs", "4", "--gpus", "1", "--on", "gpu=H100", "--", "printenv", "CUDA_VISIBLE_DEVICES")
+	c.succeeds("submit", "--name", "unasked", "--", "printenv", "CUDA_VISIBLE_DEVICES")
+	c.shows(`GPUs that the job would get have not appeared yet`, "explain", "unasked")
+	batch := c.must("sbatch", "--parsable", "--gres", "gpu:4", "--output", "/dev/null", "--wrap", "true")
 	h.setNodes(4)
 	require.Equal(t, []string{"0,1,2,3"}, printedGPUs(c, "train"))
+	require.Regexp(t, `^\d$`, printedGPUs(c, "unasked")[0])
+	c.succeeds("wait", batch, "--timeout", "1m")
 	c.awaitNoAlarmOfGPUs()
 	require.Regexp(t, `Status: +Live`, c.must("world", "get", "cpu"))
 	require.Equal(t, 1, strings.Count(c.must("logs", "cpu"), "began"))
@@ -108,6 +113,13 @@ func TestLateGPUs_OfAList(t *testing.T) {
 	c.succeeds("submit", "--name", "train", "--procs", "3", "--gpus", "1", "--", "printenv", "CUDA_VISIBLE_DEVICES")
 	require.Equal(t, []string{"1,2,3"}, printedGPUs(c, "train"))
 	c.awaitNoAlarmOfGPUs()
+
+	// Without any node, the agent cannot tell which devices it lacks.
+	h.reboot(0)
+	c.shows(`closed to new ranks: nodes of the driver are missing`, "hosts")
+	c.succeeds("submit", "--name", "next", "--gpus", "1", "--", "test", "-e", "/dev/nvidia3")
+	h.setNodes(4)
+	c.succeeds("wait", "next", "--timeout", "1m")
 }
 
 func TestFabric_ClosesTheGPUsUntilItIsReady(t *testing.T) {
@@ -126,6 +138,18 @@ func TestFabric_ClosesTheGPUsUntilItIsReady(t *testing.T) {
 	c.succeeds("submit", "--name", "train", "--gpus", "1", "--cwd", dir, "--", "test", "-e", "ready")
 	r := newGPURig(c, gpus)
 	r.awaitOut(0, 1)
+
+	// The next agent knows the GPUs already, but nvidia-smi is slow to tell their state.
+	setFabric("Completed", "Success")
+	c.succeeds("cancel", "train", "--wait")
+	r.awaitOut()
+	require.Zero(t, r.agent.Stop())
+	setFabric("In Progress", "N/A")
+	gpus.Before("sleep 1")
+	c.succeeds("again", "train")
+	r.agent.Again()
+	r.awaitOut(0, 1)
+	gpus.Before("")
 	c.shows(`closed to new ranks: the NVSwitch fabric is not ready.*nvidia-fabricmanager`, "hosts")
 	c.succeeds("submit", "--wait", "--gpus", "0", "--", "true")
 	c.shows(`Status: +Pending`, "world", "get", "train")

@@ -8,15 +8,17 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/testing/need"
 )
 
 // returnedHost starts an agent that has been a host before, as after a reboot.
-func returnedHost(t *testing.T, c *Cluster, machine string, flags ...string) *Program {
-	agent, _ := startHost(t, c, machine, flags...)
+func returnedHost(t *testing.T, c *Cluster, name string, flags ...string) *Program {
+	agent, _ := startHost(t, c, name, flags...)
 	c.joined(agent)
 	require.Zero(t, agent.Stop())
 	agent.Again()
@@ -47,11 +49,11 @@ func TestBootGrace_EachKindOfJobWaitsForItsDirectory(t *testing.T) {
 	for _, job := range []string{"plain", "restarts", "hosts", "elastic", batch} {
 		c.shows(`has just started.*working directory ".*/nfs" does not exist yet`, "explain", job)
 	}
-	c.shows(`has just started.*program directory`, "explain", "program")
+	c.shows(`has just started.*program ".*/nfs/train" does not exist yet`, "explain", "program")
 
-	// Other jobs run meanwhile, and a mistyped program still fails at once.
+	// Other jobs run meanwhile, and a mistyped command still fails at once.
 	c.succeeds("submit", "--wait", "--hosts", "a", "--", "true")
-	code, _, _ := c.Muster("submit", "--wait", "--", "/bin/mistyped")
+	code, _, _ := c.Muster("submit", "--wait", "--", "mistyped")
 	require.Equal(t, 127, code)
 
 	// The wait outlasts a leader, a restore and a reload.
@@ -75,6 +77,22 @@ func TestBootGrace_EachKindOfJobWaitsForItsDirectory(t *testing.T) {
 		require.Len(t, readWords(mount, file), runs, file)
 	}
 	c.RequireConverged()
+}
+
+// The grace ends at an uptime, which an agent that replaces itself passes on in a variable.
+func TestBootGrace_Ends(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	c := OneServer(t, "--lease", "10s")
+	end := machine.Local().Uptime() + 8*time.Second
+	agent := &Program{prefix: []string{"env", "MUSTER_AGENT_REPLACED=" + end.String()}}
+	agent.init(t, "a")
+	agent.start([]string{"host", "--servers", c.Addresses(), "--state-dir", t.TempDir()})
+	c.joined(agent)
+	code, out, errs := c.Muster("submit", "--wait", "--time", "4s", "--cwd", "/mistyped", "--", "true")
+	require.Equal(t, 126, code, out+errs)
+	require.Contains(t, out+errs, `working directory "/mistyped" does not exist on this machine`)
+	require.GreaterOrEqual(t, machine.Local().Uptime(), end)
 }
 
 func TestBootGrace_AJobWaitsForItsUserOrMoves(t *testing.T) {

@@ -91,9 +91,6 @@ func (m *agentMachine) ProbeAs(*syscall.Credential, string) (changed int64, _ er
 	return 0, m.write()
 }
 
-// Reach finds each path, since no simulated agent has a grace after a boot.
-func (*agentMachine) Reach(*machine.User, string) error { return nil }
-
 func (*agentMachine) Binary(*syscall.Credential) (string, bool) { return "/bin/muster", true }
 func (m *agentMachine) CopyBinary(name string) error            { return m.Put(name, nil) }
 
