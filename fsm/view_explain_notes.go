@@ -300,6 +300,7 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 		addNote(r, "it starts when its hosts have reported the state of their GPUs")
 	case w.rec.AwaitsImage:
 		s.explainImageWait(r, w)
+	case s.onlyAwaitsLateHost(w): // see explainLateHosts
 	case hasProgram && w.rec.MasterPort == 0:
 		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the ranks meet")
 	case s.awaitsMaster(w) && s.anyPlaceLacksOrders(w):
@@ -361,8 +362,12 @@ func (s *State) explainUnixUser(r *musterv1.ExplainResponse, w *world) {
 // explainLateHosts notes what a machine that has just started still lacks.
 func explainLateHosts(r *musterv1.ExplainResponse, w *world) {
 	if late := w.rec.LateHosts; late != nil && !w.isLive() {
-		addNote(r, "a host that has just started is not ready for it: %s", late.Reason)
+		addNote(r, "%s", describeLateHosts(late))
 	}
+}
+
+func describeLateHosts(late *musterv1.LateHosts) string {
+	return clip("a host that has just started is not ready for it: " + late.Reason)
 }
 
 // explainSize notes the size of an elastic world, and what can change that size.

@@ -442,7 +442,11 @@ func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, l *JobList) *muste
 	hasNeverRun := rec.Totals != nil && rec.Totals.StartedUnixMs == 0 && rec.PlacedNs == 0 && rec.Attempt <= 1
 	isPending := rec.Condition.Status == musterv1.Status_STATUS_PENDING
 	if !isEmpty || !hasNeverRun || !isPending {
-		return s.summarizeWorld(rec)
+		v := s.summarizeWorld(rec)
+		if rec.LateHosts != nil && rec.Condition.Status == musterv1.Status_STATUS_STARTING {
+			v.Reason = describeLateHosts(rec.LateHosts)
+		}
+		return v
 	}
 	v := newSummary(headOfWorld(rec), nil, rec.Totals)
 	v.TimeLimitNs = rec.Spec.TimeLimitNs

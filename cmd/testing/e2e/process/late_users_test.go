@@ -51,6 +51,8 @@ func TestBootGrace_EachKindOfJobWaitsForItsDirectory(t *testing.T) {
 	}
 	c.shows(`has just started.*program ".*/nfs/train" does not exist yet`, "explain", "program")
 
+	c.shows(`plain +Starting .*working directory`, "jobs")
+
 	// Other jobs run meanwhile, and a mistyped command still fails at once.
 	c.succeeds("submit", "--wait", "--hosts", "a", "--", "true")
 	code, _, _ := c.Muster("submit", "--wait", "--", "mistyped")
