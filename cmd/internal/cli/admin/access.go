@@ -151,17 +151,20 @@ func invite(
 		login.Servers = append(login.Servers, n.GetAddress())
 	}
 	text := login.Text()
+	isHost := req.Grant.Role == musterv1.Grant_ROLE_HOST
 	loginCommand := "muster login"
-	if req.Grant.Role == musterv1.Grant_ROLE_HOST {
-		loginCommand = "muster host --login"
+	if isHost {
+		loginCommand = "muster setup host"
 	}
-	switch token.Kind {
-	case tlsconf.KindIdentity:
+	switch {
+	case token.Kind == tlsconf.KindIdentity:
 		text = token.Text()
 		fmt.Fprintf(cmd.ErrOrStderr(), "The token for %s is shown only once. Pass it in MUSTER_TOKEN or MUSTER_TOKEN_FILE.\n", req.Name)
-	case tlsconf.KindGroupInvitation:
+	case token.Kind == tlsconf.KindGroupInvitation:
 		fmt.Fprintf(cmd.ErrOrStderr(), "Copy this invitation to a file on up to %d machines, "+
 			"and run this on each within a day: %s FILE\n", req.Uses, loginCommand)
+	case isHost: // Its command takes the invitation only in a file.
+		fmt.Fprintf(cmd.ErrOrStderr(), "Copy this invitation to a file on the host, and run this there within a day: %s FILE\n", loginCommand)
 	default:
 		fmt.Fprintf(cmd.ErrOrStderr(), "Ask %s to run this once, within a day: %s INVITATION\n", req.Name, loginCommand)
 	}
