@@ -17,6 +17,11 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the path
 	}
+	return YAMLMappingOf(text)
+}
+
+// YAMLMappingOf is YAMLMapping for a text. The nodes have the line numbers of that text.
+func YAMLMappingOf(text string) ([]*yaml.Node, error) {
 	root, single, err := decodeYAML(withPlainSpaces(text))
 	switch {
 	case err != nil:

@@ -6,5 +6,7 @@
 // change. Once a service has state, changing an existing value requires --force. They never restart
 // a running service, since that could cost a quorum or stop jobs.
 //
-// machine.go has all access to the system, so that tests can replace it.
+// They read the files as systemd and the server do, and keep what an administrator has written
+// there: see env_file.go and yaml_file.go. machine.go has the access to the system, so that tests
+// can replace it.
 package setup

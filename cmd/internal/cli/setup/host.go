@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"unicode"
 
@@ -31,9 +30,6 @@ const (
 	defaultInvitation = "/etc/muster/host.invitation"
 	flagsVariable     = "HOST_FLAGS"
 )
-
-// flagsLine matches the assignment of flagsVariable with its continuation lines.
-const flagsLine = `^` + flagsVariable + `=((?:.*\\\n)*.*)\n`
 
 type hostRun struct {
 	run
@@ -72,28 +68,29 @@ func (r *hostRun) setUp() error {
 	if err := r.checkInstalled(hostConfig); err != nil {
 		return err
 	}
-	text, err := smallfile.Read(r.path(hostConfig))
+	config, err := r.readEnvFile(hostConfig)
 	if err != nil {
 		return err
 	}
 	access := admin.AgentAccess(r.path(hostStateDir), false)
 	_, err = os.Stat(access.TokenFile)
 	hasToken := err == nil
-	changes := changesOf(map[string]string{flagsVariable: assignedFlags(text)}, wanted)
-	if err := r.permit(hostConfig, changes, hasToken); err != nil {
+	current := map[string]string{flagsVariable: assignedFlags(config)}
+	r.findUntried(current, hasToken)
+	changes := changesOf(current, wanted)
+	if err := r.permit(hostConfig, changes); err != nil {
 		return err
 	}
 	if err := r.logIn(access, hasToken); err != nil {
 		return err
 	}
 	if len(changes) > 0 {
-		text = withEntry(text, flagsLine, flagsVariable+"="+changes[0].value+"\n")
-		if err := r.replace(hostConfig, text, func(string) error { return nil }); err != nil {
+		if err := r.replace(hostConfig, config.with(changes[0].setting), func(string) error { return nil }); err != nil {
 			return err
 		}
 	}
 	r.report(hostConfig, changes)
-	wasRunning, err := r.start()
+	wasRunning, err := r.start(changes)
 	if err != nil {
 		return err
 	}
@@ -120,33 +117,11 @@ func (r *hostRun) wanted() ([]setting, error) {
 	return []setting{{flagsVariable, quoteForSystemd(r.serviceArgs)}}, nil
 }
 
-// assignedFlags returns the value of flagsVariable as the file has it, with its quotation marks.
-func assignedFlags(text string) (value string) {
-	for _, match := range regexp.MustCompile("(?m)"+flagsLine).FindAllStringSubmatch(text+"\n", -1) {
-		value = strings.TrimSpace(match[1])
-	}
-	if value == `""` {
-		return ""
-	}
-	return value
-}
-
-// quoteForSystemd returns the value of a variable that expands to exactly these words. systemd
-// unquotes twice: when it reads the environment file, and when it splits the variable in ExecStart.
-func quoteForSystemd(words []string) string {
-	if len(words) == 0 {
-		return ""
-	}
-	inWord := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
-	inFile := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", `$`, `\$`)
-	var quoted []string
-	for _, word := range words {
-		if word == "" || strings.ContainsAny(word, ` '"\`) {
-			word = "'" + inWord.Replace(word) + "'"
-		}
-		quoted = append(quoted, word)
-	}
-	return `"` + inFile.Replace(strings.Join(quoted, " ")) + `"`
+// assignedFlags returns the value of flagsVariable as this command would write it, so that the same
+// flags in another spelling are not a change.
+func assignedFlags(config envFile) string {
+	found, _ := config.lookUp(flagsVariable)
+	return quoteForSystemd(splitAsSystemd(found.value))
 }
 
 // logIn ensures that the agent has a token which the cluster accepts. The agent could redeem an
@@ -232,6 +207,7 @@ func (r *hostRun) suggestNext(wasRunning, hasNewFlags bool) {
 		r.suggest("Make the agent use its new token: systemctl reload %s", r.unit)
 	default:
 		r.suggest("On a server, list the hosts: muster hosts")
-		r.suggest("On a server, run a job: muster submit --wait -- hostname")
+		// Without --cwd, the job would start in root's home directory, which its user cannot enter.
+		r.suggest("On a server, run a job: muster submit --cwd /tmp --wait -- hostname")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"muster/cmd/internal/sys/atomicfile"
+	"muster/transport/smallfile"
 )
 
 // ownBinary names this program, also for a user who cannot enter its directory.
@@ -26,7 +27,14 @@ type machine struct {
 	// lookUp returns the ids of a system user.
 	lookUp func(name string) (*syscall.Credential, error)
 	// execute runs a program, as another user unless as is nil. It returns stdout and stderr together.
-	execute func(ctx context.Context, as *syscall.Credential, command ...string) (string, error)
+	execute func(ctx context.Context, as *account, command ...string) (string, error)
+}
+
+// An account is the user of a service, with the directory and the variables that its unit gives it.
+type account struct {
+	ids *syscall.Credential
+	dir string
+	env []string
 }
 
 func thisMachine() machine {
@@ -51,13 +59,13 @@ func lookUpUser(name string) (*syscall.Credential, error) {
 	return &syscall.Credential{Uid: ids[0], Gid: ids[1], Groups: ids[2:]}, nil
 }
 
-func execute(ctx context.Context, as *syscall.Credential, command ...string) (string, error) {
+func execute(ctx context.Context, as *account, command ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	if as != nil {
 		// Like the service, the program sees neither the caller's variables nor the caller's directory.
-		cmd.Env = []string{}
-		cmd.Dir = "/"
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: as}
+		cmd.Env = as.env
+		cmd.Dir = as.dir
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: as.ids}
 	}
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -68,6 +76,15 @@ func (m machine) path(name string) string { return filepath.Join(m.top, name) }
 func (m machine) has(name string) bool {
 	_, err := os.Stat(m.path(name))
 	return err == nil
+}
+
+func (m machine) readBytes(name string) (string, error) {
+	file, err := os.Open(m.path(name))
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	return smallfile.ReadAll(file, name)
 }
 
 func (m machine) shortName() string {

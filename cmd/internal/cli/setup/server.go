@@ -18,12 +18,15 @@ const (
 	serverConfig    = "/etc/muster/server.yaml"
 	serverVariables = "/etc/muster/server.env"
 	serverUser      = "muster"
+	serverHome      = "/var/lib/muster" // also the working directory of the service
 )
 
 type serverRun struct {
 	run
 	node, peers, join string
 	port              string // of this server in peers
+	config            yamlFile
+	variables         envFile
 }
 
 func newServer(c *base.Globals, m machine) *cobra.Command {
@@ -62,30 +65,33 @@ func (r *serverRun) setUp() error {
 	if err := r.checkInstalled(serverConfig); err != nil {
 		return err
 	}
-	current, err := readServerConfig(r.path(serverConfig))
-	if err != nil {
+	if err := r.readConfig(); err != nil {
 		return err
 	}
-	hasRun := current["data-dir"] != "" && r.has(current["data-dir"])
-	if !hasRun && r.peers == "" && r.join == "" {
+	hasData := r.has(r.dataDir())
+	if !hasData && r.peers == "" && r.join == "" {
 		return parse.Usagef("specify --peers for a new cluster, or --join to add this server to a running one")
 	}
-	changes := changesOf(current, r.withListen(wanted, current["listen"]))
-	if err := r.permit(serverConfig, changes, hasRun); err != nil {
+	current := r.config.values()
+	r.findUntried(current, hasData)
+	secretFile, namingIt := r.findSecret()
+	wanted = append(r.withListen(wanted, current["listen"]), namingIt...)
+	changes := slices.DeleteFunc(changesOf(current, wanted), isSpellingOnly)
+	if err := r.permit(serverConfig, changes); err != nil {
 		return err
 	}
 	owner, err := r.lookUp(serverUser)
 	if err != nil {
 		return err
 	}
-	if err := r.placeSecret(cmp.Or(current["secret-file"], defaultSecret), owner); err != nil {
+	if err := r.placeSecret(secretFile, owner); err != nil {
 		return err
 	}
 	if err := r.writeConfig(changes, owner); err != nil {
 		return err
 	}
-	r.warnOfUnit(changes)
-	wasRunning, err := r.start()
+	r.warnOfUnit(wanted, changes)
+	wasRunning, err := r.start(changes)
 	if err != nil {
 		return err
 	}

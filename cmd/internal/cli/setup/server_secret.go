@@ -10,11 +10,32 @@ import (
 	"syscall"
 
 	"muster/cmd/internal/sys/atomicfile"
+	"muster/transport/input"
 	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
 
 const defaultSecret = "/var/lib/muster/secret"
+
+// findSecret returns the file from which the service reads its secret, or "" if it reads none. If
+// the server would create a secret of its own, findSecret returns the setting that prevents that.
+func (r *serverRun) findSecret() (name string, wanted []setting) {
+	if _, inVariable := r.variableOf("secret"); inVariable != "" {
+		return "", nil
+	}
+	if named := r.option("secret-file"); named != "" {
+		return inService(named), nil
+	}
+	for _, usual := range []string{r.dataDir() + "/secret", serverHome + "/.local/state/muster/secret"} {
+		if r.has(usual) {
+			return usual, nil
+		}
+	}
+	if isInsecure, _ := input.Bool(r.config.values()["insecure"]); isInsecure { // The check reports a wrong value.
+		return "", nil
+	}
+	return defaultSecret, []setting{{"secret-file", defaultSecret}}
+}
 
 // placeSecret ensures that the file name has the cluster's secret, and that only owner can read it.
 // It never creates a secret, since servers with different secrets could not form a cluster.
@@ -22,6 +43,13 @@ func (r *serverRun) placeSecret(name string, owner *syscall.Credential) error {
 	text, given, err := r.givenSecrets()
 	if err != nil {
 		return err
+	}
+	if name == "" && text != "" {
+		return fmt.Errorf("cannot use the secret that you passed: %s sets MUSTER_SECRET, or %s sets insecure; remove that line, or pass no secret",
+			serverVariables, serverConfig)
+	}
+	if name == "" {
+		return nil
 	}
 	// The server's user owns the directory, and must not lead root to another file.
 	file, err := os.OpenFile(r.path(name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)

@@ -2,7 +2,6 @@ package setup
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 )
 
@@ -36,12 +35,12 @@ func changesOf(current map[string]string, wanted []setting) (changes []change) {
 }
 
 // permit returns an error if the changes replace a value with which the service has already run.
-func (r *run) permit(file string, changes []change, hasRun bool) error {
-	if !hasRun || r.force {
+func (r *run) permit(file string, changes []change) error {
+	if r.force {
 		return nil
 	}
 	for _, c := range changes {
-		if c.before != "" {
+		if c.before != "" && c.before != r.untried[c.key] {
 			return fmt.Errorf("%s has already run with another configuration in %s; add --force to set %v", r.unit, file, c)
 		}
 	}
@@ -64,15 +63,17 @@ func (r *run) reportDryRun(file string, wanted []setting) {
 	r.did("Would start %s.", r.unit)
 }
 
-// withEntry replaces the lines that match pattern by entry, or appends entry. All other lines stay
-// as they are, including comments.
-func withEntry(text, pattern, entry string) string {
-	if !strings.HasSuffix(text, "\n") {
-		text += "\n"
+// lineBreakOf returns the line break for a new line of a text.
+func lineBreakOf(text string) string {
+	if strings.Contains(text, "\r\n") {
+		return "\r\n"
 	}
-	lines := regexp.MustCompile("(?m)" + pattern)
-	if !lines.MatchString(text) {
-		return text + entry
+	return "\n"
+}
+
+func withFinalLineBreak(text string) string {
+	if text == "" || strings.HasSuffix(text, "\n") {
+		return text
 	}
-	return lines.ReplaceAllLiteralString(text, entry)
+	return text + lineBreakOf(text)
 }

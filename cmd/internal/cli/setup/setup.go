@@ -2,6 +2,7 @@ package setup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -37,7 +38,9 @@ type run struct {
 	source string
 	// serviceArgs are the arguments after "--".
 	serviceArgs []string
-	result      result
+	// untried has the current settings with which the service has never run.
+	untried map[string]string
+	result  result
 }
 
 // result is the output of a setup command.
@@ -121,21 +124,30 @@ func (r *run) suggest(format string, args ...any) {
 	r.result.Next = append(r.result.Next, fmt.Sprintf(format, args...))
 }
 
+func (r *run) isRunning() bool {
+	_, err := r.execute(r.cmd.Context(), nil, "systemctl", "is-active", r.unit)
+	return err == nil
+}
+
 // start enables the service, and starts it unless it is running. It reports whether it was running.
-func (r *run) start() (wasRunning bool, err error) {
+func (r *run) start(changes []change) (wasRunning bool, err error) {
 	ctx := r.cmd.Context()
-	_, err = r.execute(ctx, nil, "systemctl", "is-active", r.unit)
-	wasRunning = err == nil
+	wasRunning = r.isRunning()
+	if !wasRunning && r.hasFailedBefore() {
+		// systemd keeps trying, and an attempt that has read the old settings would fail this start too.
+		_, _ = r.execute(ctx, nil, "systemctl", "stop", r.unit)
+	}
 	if out, err := r.execute(ctx, nil, "systemctl", "enable", "--now", r.unit); err != nil {
 		journal, _ := r.execute(ctx, nil, "journalctl", "--unit", r.unit, "--lines", "10", "--output", "cat")
-		return false, fmt.Errorf("cannot start %s: %w; fix the cause, and repeat this command\n%s", r.unit, err, strings.TrimSpace(out+journal))
+		err = fmt.Errorf("cannot start %s: %w; fix the cause, and repeat this command\n%s", r.unit, err, strings.TrimSpace(out+journal))
+		return false, errors.Join(err, r.storeUntried(changes))
 	}
 	if wasRunning {
 		r.did("%s is already running.", r.unit)
 	} else {
 		r.did("Started %s, and enabled it at boot.", r.unit)
 	}
-	return wasRunning, nil
+	return wasRunning, r.forgetUntried()
 }
 
 func (r result) write(t *render.Buffer) {

@@ -38,6 +38,7 @@ type installation struct {
 	t       *testing.T
 	stdin   string
 	running []string
+	systemd string // the output of systemctl --version
 	failing string // a word of the commands that fail
 	checked string // the configuration that the last check has read
 }
@@ -60,7 +61,7 @@ func install(t *testing.T) *installation {
 	return i
 }
 
-func (i *installation) mock(_ context.Context, as *syscall.Credential, command ...string) (string, error) {
+func (i *installation) mock(_ context.Context, as *account, command ...string) (string, error) {
 	unit := command[len(command)-1]
 	switch {
 	case slices.Contains(command, i.failing):
@@ -72,6 +73,10 @@ func (i *installation) mock(_ context.Context, as *syscall.Credential, command .
 		return "the journal", nil
 	case command[1] == "enable":
 		i.running = append(i.running, unit)
+	case command[1] == "stop":
+		require.NotContains(i.t, i.running, unit)
+	case command[1] == "--version":
+		return i.systemd, nil
 	case command[1] != "is-active":
 		require.Fail(i.t, "unexpected command", command)
 	case !slices.Contains(i.running, unit):
@@ -133,9 +138,9 @@ func (i *installation) refuses(line, reason string) error {
 }
 
 func (i *installation) settings() map[string]string {
-	values, err := readServerConfig(i.path(serverConfig))
+	config, err := parseYAMLFile(i.read(serverConfig))
 	require.NoError(i.t, err)
-	return values
+	return config.values()
 }
 
 func TestServer_ConfiguresChecksAndStarts(t *testing.T) {
@@ -191,8 +196,8 @@ func TestServer_RespectsTheUnitAndTheInterface(t *testing.T) {
 	i := install(t)
 	i.write(defaultSecret, tlsconf.NewSecret().Text())
 	require.NotContains(t, i.must("server --peers "+threePeers+" -- --listen 192.0.2.2:1 --save-dir /var/backups/muster/a"), "warning")
-	i.write(serverVariables, "MUSTER_LEASE=1m")
-	out := i.must("server --peers " + threePeers + " -- --save-dir /var/backups/muster2")
+	i.write(serverVariables, " MUSTER_LEASE = 1m")
+	out := i.must("server --peers " + threePeers + " -- --save-dir /var/backups/muster2 --lease 2m")
 	require.Regexp(t, `(?s)/var/backups/muster2 .*ReadWritePaths=.*server.env override`, out)
 	require.Equal(t, "192.0.2.2:7380", i.settings()["listen"])
 }
@@ -273,7 +278,7 @@ func TestHost_LogsInOnceAndKeepsItsFlags(t *testing.T) {
 	}
 	i.refuses("host -- --slots 2", "--force")
 	require.Contains(t, i.must("host --force -- --slots 2"), "systemctl restart muster-host")
-	require.Equal(t, `"--slots 2"`, assignedFlags(i.read(hostConfig)))
+	require.Contains(t, i.read(hostConfig), "\nHOST_FLAGS=\"--slots 2\"\n")
 
 	access("revoke", "pool/m")
 	require.True(t, client.Denied(i.refuses("host", "cannot use the token")))
@@ -281,6 +286,36 @@ func TestHost_LogsInOnceAndKeepsItsFlags(t *testing.T) {
 	require.Regexp(t, `(?s)Logged in as other.*systemctl reload muster-host`, i.must("host -"))
 }
 
-func TestQuoteForSystemd(t *testing.T) {
-	require.Equal(t, `"--check 'a \"b\" \\'\$C\\' \\\\' ''"`, quoteForSystemd([]string{"--check", `a "b" '$C' \`, ""}))
+func TestServer_NeedsNoForceForSettingsThatHaveNeverRun(t *testing.T) {
+	i := install(t)
+	i.write(defaultSecret, tlsconf.NewSecret().Text())
+	i.failing = "enable"
+	_, err := i.try("server --peers n2=192.0.2.2:22")
+	require.ErrorContains(t, err, "repeat this command")
+	require.NoError(t, os.Mkdir(i.path("/var/lib/muster/data"), 0o700))
+
+	i.running = []string{"muster-server"} // as after an attempt of systemd
+	i.refuses("server --peers n2=192.0.2.2", "--force")
+	i.running, i.failing = nil, ""
+	i.must("server --peers n2=192.0.2.2 -- --save-keep 5")
+
+	i.running, i.failing = nil, "enable"
+	_, err = i.try("server -- --lease 1m")
+	require.ErrorContains(t, err, "repeat this command")
+	i.failing = ""
+	i.refuses("server -- --save-keep 6", "--force")
+	i.must("server -- --lease 2m")
+	i.running = nil
+	i.refuses("server -- --lease 3m", "--force")
+}
+
+func TestSetup_ReadsCommentsAsTheInstalledSystemdDoes(t *testing.T) {
+	i := install(t)
+	i.write(defaultSecret, tlsconf.NewSecret().Text())
+	i.write(serverVariables, "# a comment \\\nMUSTER_LEASE=1m\n")
+	const line = "server --peers " + threePeers + " -- --lease 2m"
+	i.systemd = "systemd 252 (252.38-1~deb12u1)"
+	require.NotContains(t, i.must(line), "MUSTER_LEASE")
+	i.systemd = "systemd 255 (255.4-1ubuntu8)"
+	require.Contains(t, i.must(line), "remove MUSTER_LEASE")
 }
