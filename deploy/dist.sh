@@ -25,7 +25,7 @@ build_packages() {
 	cp -R deploy/packages "$stage/scripts"
 	mv "$work/$1" "$stage/release"
 	rm "$stage/release/deploy/systemd/install.sh"
-	for unit in muster-server.service muster-host.service; do
+	for unit in muster-server.service muster-host.service gpu-nodes.rules; do
 		sed 's|/usr/local/|/usr/|g' "deploy/systemd/$unit" >"$stage/units/$unit"
 	done
 	chmod -R u+w,go=rX "$stage"

@@ -1,5 +1,5 @@
 # The .deb and the .rpm. dist.sh runs nfpm in a directory where "release" is an unpacked archive, and
-# "units" has the systemd units with the paths of a package.
+# "units" has the systemd units and the udev rule with the paths of a package.
 #
 # The files in /etc/muster are not part of the package: configure.sh creates them once. So an upgrade
 # never asks about them, and a removal keeps them.
@@ -27,6 +27,9 @@ contents:
   - {src: units/*.service, dst: /usr/lib/systemd/system/}
   - {dst: /usr/lib/muster, type: dir}
   - {src: release/deploy/systemd/keep-limits.sh, dst: /usr/lib/muster/keep-limits.sh}
+  - {src: release/deploy/systemd/gpu-nodes.sh, dst: /usr/lib/muster/gpu-nodes.sh}
+  - {src: units/gpu-nodes.rules, dst: /usr/lib/udev/rules.d/90-muster.rules}
+  - {src: release/deploy/systemd/needrestart.conf, dst: /etc/needrestart/conf.d/muster.conf, type: config|noreplace}
   - {src: release/deploy/systemd/logind.conf, dst: /usr/lib/systemd/logind.conf.d/muster.conf}
   - {src: release/deploy/systemd/muster.sysusers, dst: /usr/lib/sysusers.d/muster.conf}
   - {src: release/completions/muster.bash, dst: /usr/share/bash-completion/completions/muster}

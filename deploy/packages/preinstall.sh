@@ -7,6 +7,7 @@ if grep -qs /usr/local/bin/muster /etc/systemd/system/muster-host.service /etc/s
 		Either upgrade from the archive, or drain this machine and run these commands first, which keep all data:
 		  systemctl disable --now muster-host muster-server
 		  rm -rf /usr/local/lib/muster /etc/systemd/system/muster-host.service /etc/systemd/system/muster-server.service
+		  rm -f /etc/udev/rules.d/90-muster.rules /etc/needrestart/conf.d/muster.conf
 		  ln -sf /usr/bin/muster /usr/local/bin/muster   # for the links with the names of Slurm's commands
 		After the installation, 'muster setup server' and 'muster setup host' start the services again.
 		If you use Muster's AppArmor profile, install it again from /usr/share/muster/deploy/systemd.

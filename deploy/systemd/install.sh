@@ -17,9 +17,11 @@ umask 022
 # The rename keeps a service that starts meanwhile from running half a file.
 install -D ../../muster /usr/local/bin/muster.new
 mv -f /usr/local/bin/muster.new /usr/local/bin/muster
-install -D -m 644 -t /usr/local/lib/muster keep-limits.sh
+install -D -m 644 -t /usr/local/lib/muster keep-limits.sh gpu-nodes.sh
 install -D -m 644 -t /etc/systemd/system muster-server.service muster-host.service
 install -D -m 644 logind.conf /etc/systemd/logind.conf.d/muster.conf
+install -D -m 644 needrestart.conf /etc/needrestart/conf.d/muster.conf
+install -D -m 644 gpu-nodes.rules /etc/udev/rules.d/90-muster.rules
 install -D -m 644 muster.sysusers /etc/sysusers.d/muster.conf
 sh configure.sh
 
