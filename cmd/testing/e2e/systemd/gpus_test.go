@@ -6,17 +6,26 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// listGPUs is the part of a stand-in nvidia-smi that answers for two GPUs. The variables state and
+// status may describe their fabric.
+const listGPUs = `
+for arg; do case $arg in --query-gpu=*) for n in 0 1; do
+	echo "${arg#*=}" | tr , '\n' | sed "s/^index$/$n/;t;s/^uuid$/GPU-$n/;t;s/^name$/H100/;t;s/^pci.bus_id$/00000000:1$n:00.0/;t
+		s,^fabric.state$,${state:-[N/A]},;t;s,^fabric.status$,${status:-[N/A]},;t;c[N/A]" | paste -sd, | sed 's/,/, /g'
+done; esac; done`
+
+// program installs a shell script in /usr/local/bin, until the test ends.
+func (m machine) program(name, script string) {
+	m.run("echo " + quote("#!/bin/sh\n"+script) + " | install /dev/stdin /usr/local/bin/" + name)
+	m.t.Cleanup(func() { m.run("rm -f /usr/local/bin/" + name) })
+}
+
 // withGPUs restarts the agent with flags, two nodes without a driver, and a stand-in nvidia-smi.
 func (m machine) withGPUs(flags string) {
-	const smi = `#!/bin/sh
-for arg; do case $arg in --query-gpu=*) for n in 0 1; do
-	echo "${arg#*=}" | tr , '\n' | sed "s/^index$/$n/;t;s/^uuid$/GPU-$n/;t;s/^name$/H100/;t;s/^pci.bus_id$/00000000:1$n:00.0/;t;c[N/A]" |
-		paste -sd, | sed 's/,/, /g'
-done; esac; done`
-	m.run("echo " + quote(smi) + " | install /dev/stdin /usr/local/bin/nvidia-smi")
+	m.program("nvidia-smi", listGPUs)
 	m.run("for n in 0 1; do mknod -m 666 /dev/nvidia$n c 195 $n; done; echo 'HOST_FLAGS=--slots 4 " + flags + "' >/run/gpus.env")
 	m.dropIn("EnvironmentFile=/run/gpus.env")
-	m.t.Cleanup(func() { m.run("rm /dev/nvidia[01] /usr/local/bin/nvidia-smi") })
+	m.t.Cleanup(func() { m.run("rm /dev/nvidia[01]") })
 }
 
 func TestGPUs_OnlyTheAgentReadsTheKernelLog(t *testing.T) {

@@ -13,43 +13,65 @@ import (
 
 const guide = "../../../../deploy/docs/guides/install.md"
 
-var example = regexp.MustCompile("(?s)```sh example\n(# (?:On|With the package, on) n1.*?)```")
+var example = regexp.MustCompile("(?s)```sh example\n(.*?)```")
 
 // The one machine stands in for three, and a long lease keeps slow emulation from losing its host.
 const (
 	setUpServer = "muster setup server --peers n1=127.0.0.1 -- --lease 10m --delivery-timeout 10m"
-	setUpHost   = "muster setup host -- --slots 8 --label partition=gpu"
+	setUpHost   = "muster setup host -- --label partition=gpu --fence-gpus --slots 8"
+)
+
+var onOneMachine = strings.NewReplacer(
+	"muster setup server --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3", setUpServer,
+	"muster setup host -- --label partition=gpu --fence-gpus", setUpHost,
+	"do scp ", "do : scp ",
 )
 
 const installPackage = "dpkg --install muster_*.deb"
 
-// examples returns the scripts of the guide that run on n1.
+// The first lines of the examples that need GPUs. install runs all others.
+const (
+	asCarol  = "# As carol, in her home directory, on n1:"
+	withGPUs = "# With GPUs, on n1:"
+)
+
+// examples returns all scripts of the guide.
 func (m machine) examples() (scripts []string) {
 	page, err := os.ReadFile(guide)
 	require.NoError(m.t, err)
 	for _, block := range example.FindAllStringSubmatch(string(page), -1) {
-		scripts = append(scripts, block[1])
+		scripts = append(scripts, onOneMachine.Replace(block[1]))
 	}
+	require.Len(m.t, scripts, strings.Count(string(page), "```")/2, "each block is an example")
 	return scripts
+}
+
+// example returns the only script of the guide that has a text.
+func (m machine) example(text string) string {
+	scripts := slices.DeleteFunc(m.examples(), func(script string) bool { return !strings.Contains(script, text) })
+	require.Len(m.t, scripts, 1, text)
+	return scripts[0]
 }
 
 // install runs the examples of the guide as n1, with the package, and then adds two users.
 func (m machine) install() {
+	require.Equal(m.t, "root /root 700", m.run(`echo $(id -un) $PWD $(stat -c %a .)`), "the user and the directory that the guide names")
 	m.run("tar -xf /dev/vdb")
 	for _, script := range m.examples() {
 		switch {
+		case strings.HasPrefix(script, asCarol), strings.HasPrefix(script, withGPUs):
 		case strings.Contains(script, "install.sh"): // the alternative to the package
 		case strings.Contains(script, installPackage):
 			m.run(script)
 			m.requireUnits("disabled inactive")
-		case strings.Contains(script, "muster setup server"):
-			require.Contains(m.t, m.run(setUpServer), "muster status")
-		case strings.Contains(script, "muster setup host"):
-			require.Contains(m.t, m.run(setUpHost), "Logged in as pool/n1.")
+		case strings.Contains(script, setUpServer):
+			require.Contains(m.t, m.run(script), "muster status")
+		case strings.Contains(script, setUpHost):
+			require.Contains(m.t, m.run(script), "Logged in as pool/n1.")
 		case strings.Contains(script, "muster status"): // The guide lets the reader wait for it.
 			m.await(script)
 		default:
-			m.run("scp() { :; }\n" + script)
+			m.run(script)
 		}
 	}
 	for _, user := range []string{"ann", "bob"} {
@@ -86,6 +108,50 @@ func TestInstall_GivesASecuredClusterThatEnforcesLimits(t *testing.T) {
 	require.Contains(t, out, "muster login")
 }
 
+func TestInstall_TheChecksCanBeRepeated(t *testing.T) {
+	m := installed(t)
+	require.Contains(t, m.run(m.example("hello")), "hello from 2")
+	suggestions := regexp.MustCompile(`(?m)^  On a server, .*?: (.*)`).FindAllStringSubmatch(m.run(setUpHost), -1)
+	require.Len(t, suggestions, 2)
+	for _, suggestion := range suggestions {
+		require.Contains(t, m.run(suggestion[1]), "n1")
+	}
+}
+
+func TestInstall_TheExamplesWithGPUsWork(t *testing.T) {
+	m := installed(t)
+	m.withGPUs("--label partition=gpu --fence-gpus --cpus 64 --memory 512G") // the size that the guide assumes
+	m.program("nvidia-smi", `[ $# != 0 ] || echo "$(id -un) has GPU $CUDA_VISIBLE_DEVICES in $PWD"`+listGPUs)
+	m.run("useradd --create-home --key HOME_MODE=0700 carol; install -o carol -m 600 carol.invitation ~carol")
+	require.Contains(t, m.run(as("carol", m.example(asCarol))), "carol has GPU 0 in /home/carol")
+
+	// The guest has no CUDA. So the drill can only show that its ranks start, and look for the library.
+	m.run("mkdir -p /opt/venv/bin; ln -s /usr/bin/python3 /opt/venv/bin/python")
+	t.Cleanup(func() { m.run("rm -r /opt/venv") })
+	out, _ := m.try(strings.Replace(m.example(withGPUs), " --python ", " --only gpus --python ", 1))
+	require.Regexp(t, `FAIL +gpus .*rank 0: .*libcuda`, out)
+}
+
+func TestSetup_AFailedStartCanBeCorrected(t *testing.T) {
+	m := installed(t)
+	m.run("systemctl stop muster-host")
+	out, ok := m.try("muster setup host --force -- --fence-gpus --cgroups off")
+	require.False(t, ok, out)
+	require.Contains(t, out, "repeat this command")
+	require.Contains(t, m.run(setUpHost), "Started muster-host")
+}
+
+// systemd itself is the judge of what the file means.
+func TestSetup_ReadsTheFlagsThatTheAgentGets(t *testing.T) {
+	m := installed(t)
+	const file = "; mine\r\nHOST_FLAGS=--slots 1\n HOST_FLAGS = \"--check 'echo \\\"\\$A\\\" \\'' \n\" '--slots' \\ \\\n 3 \r\n" +
+		"# Old versions continue a comment. \\\nHOST_FLAGS=--slots 4\n"
+	m.run("cp -p /etc/muster/host.env /run; printf %s " + quote(file) + " >/etc/muster/host.env")
+	t.Cleanup(func() { m.run("mv /run/host.env /etc/muster") })
+	require.Contains(t, m.run(`systemd-run --quiet --pipe --wait -p EnvironmentFile=/etc/muster/host.env muster setup host -- '$HOST_FLAGS'`),
+		"Kept /etc/muster/host.env.")
+}
+
 func TestSetup_CanBeRepeated(t *testing.T) {
 	m := installed(t)
 	const state = "cat /etc/muster/* /var/lib/muster/secret /var/lib/muster-host/token | cksum; systemctl show -P MainPID muster-server muster-host"
@@ -109,9 +175,11 @@ func TestPackage_RemovalKeepsTheData(t *testing.T) {
 	r := m.start("ann", "")
 	m.run("dpkg --purge muster; test ! -e /usr/bin/muster; test ! -e /proc/" + r.pid)
 	require.Empty(t, m.run("pgrep -x muster || true; find /etc/systemd -name 'muster-*.service'"))
+	m.run("test ! -e " + exemption)
 
-	scripts := m.examples()
-	m.run(scripts[slices.IndexFunc(scripts, func(script string) bool { return strings.Contains(script, "install.sh") })])
+	m.run(m.example("install.sh"))
+	m.run("cmp muster/deploy/systemd/needrestart.conf " + exemption)
+	m.run("test -f $(grep -oh '/usr/[^ ]*/gpu-nodes.sh' /etc/udev/rules.d/90-muster.rules)")
 	m.requireUnits("disabled inactive")
 	m.run("muster setup server")
 	const check = `: "a  b" '$HOME' \\ %i \` + "`"
@@ -122,9 +190,9 @@ func TestPackage_RemovalKeepsTheData(t *testing.T) {
 	refusal, ok := m.try(installPackage)
 	require.False(t, ok, refusal)
 	remedy := regexp.MustCompile(`(?m)^  (systemctl|rm|ln) .*`).FindAllString(refusal, -1)
-	require.Len(t, remedy, 3, refusal)
+	require.Len(t, remedy, 4, refusal)
 	m.run(strings.Join(remedy, "\n"))
-	m.run(installPackage + "; /usr/local/bin/sinfo --version")
+	m.run(installPackage + "; /usr/local/bin/sinfo --version; test -s " + exemption)
 	m.run("muster setup server")
 	m.run(strings.Replace(setUpHost, " -- ", " --force -- ", 1))
 	m.run(as("ann", "muster submit --wait --needs limits -- true"))
