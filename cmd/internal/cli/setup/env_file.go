@@ -177,6 +177,10 @@ func (f envFile) lookUp(name string) (found assignment, ok bool) {
 func (f envFile) with(s setting) string {
 	line := s.key + "=" + s.value
 	if old, ok := f.lookUp(s.key); ok {
+		// To systemd, a remark after the value is part of it. On a line of its own, it is a comment.
+		if remark := regexp.MustCompile(`[ \t](#[^"'\\\r\n]*)$`).FindStringSubmatch(f.text[old.start:old.end]); remark != nil {
+			line += lineBreakOf(f.text) + remark[1]
+		}
 		f.text = f.text[:old.start] + line + f.text[old.end:]
 		if last, _ := f.lookUp(s.key); last.start > old.start { // An open quotation mark has hidden it.
 			return f.with(s)
