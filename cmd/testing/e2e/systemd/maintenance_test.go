@@ -8,25 +8,35 @@ import (
 
 const exemption = "/etc/needrestart/conf.d/muster.conf"
 
+// installIdler installs or replaces the program of idle services.
+const installIdler = "install /usr/bin/sleep /usr/local/bin/idler"
+
+// withIdleServices runs services with the names of other people's, until the test ends.
+func (m machine) withIdleServices(names string) {
+	each := "cd /run/systemd/system; for name in " + names + "; do "
+	m.run(installIdler + "; " + each + `printf '[Service]\nType=exec\nExecStart=idler infinity\n' >$name.service; done`)
+	m.run("systemctl start " + names)
+	m.t.Cleanup(func() { m.run("systemctl stop " + names + "; rm /usr/local/bin/idler; " + each + "rm $name.service; done") })
+}
+
 // The mode "a" restarts services without a question, which is the default of Ubuntu 24.04.
 func TestMaintenance_AptWithNeedrestartStopsNoJob(t *testing.T) {
 	m := installed(t)
 	r := m.start("ann", "")
-	// This stand-in is outdated, since its program is deleted.
-	m.run(`cp /usr/bin/sleep /usr/local/bin/fabric
-		systemd-run --unit nvidia-fabricmanager --service-type exec /usr/local/bin/fabric infinity; rm /usr/local/bin/fabric`)
+	m.withIdleServices("nvidia-fabricmanager")
+	m.run(installIdler) // The service is now outdated.
 	const processes = "systemctl show -P MainPID muster-server muster-host nvidia-fabricmanager"
 	before := m.run(processes)
 
 	m.run("dpkg --install /opt/needrestart.deb")
-	t.Cleanup(func() { m.run("dpkg --purge needrestart; systemctl stop nvidia-fabricmanager || true") })
+	t.Cleanup(func() { m.run("dpkg --purge needrestart") })
 	out := m.run("NEEDRESTART_MODE=a DEBIAN_FRONTEND=noninteractive apt-get install --yes --reinstall ./muster_*.deb")
 	require.Regexp(t, `(?s)being deferred.*muster-host.*muster-server.*nvidia-fabricmanager`, out)
 	require.Equal(t, before, m.run(processes))
 	require.Equal(t, r.pid, r.output("echo $$"))
 
 	// The control: without the exemption, needrestart stops the job.
-	m.run("mv " + exemption + " /run; needrestart -l -r a || true; mv /run/muster.conf " + exemption)
+	m.run("mv " + exemption + " /run; needrestart -l -r a; mv /run/muster.conf " + exemption)
 	m.run("test ! -e /proc/" + r.pid)
 	m.await("muster status")
 	require.Contains(t, r.ended().GetText(), "agent")
@@ -36,7 +46,7 @@ func TestMaintenance_AptWithNeedrestartStopsNoJob(t *testing.T) {
 func TestMaintenance_OtherServicesStopNoJob(t *testing.T) {
 	m := installed(t)
 	const standIns = " nvidia-persistenced nvidia-fabricmanager sssd autofs"
-	m.run("for unit in" + standIns + "; do systemd-run --unit $unit sleep infinity; done")
+	m.withIdleServices(standIns)
 	r := m.start("ann", "--memory 32M")
 	require.Empty(t, r.output("echo data >$TMPDIR/kept"))
 	const processes = "systemctl show -P MainPID muster-server muster-host"

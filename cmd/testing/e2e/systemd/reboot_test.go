@@ -112,14 +112,14 @@ func TestReboot_AJobRunsAgainAlthoughPartsOfTheMachineAreLate(t *testing.T) {
 	m.reboot("echo b >/proc/sysrq-trigger")
 	m.await("systemctl is-active muster-host")
 	agent := m.agent("MainPID")
-	m.await("muster alarm 2>&1 | grep 'n1.*GPU'")
+	m.await("muster alarm list | grep 'n1 has fewer GPUs than before: it offers 0 of 2'")
 
 	// The guest cannot load a driver with NVIDIA's name, so another driver's event stands in.
 	m.arrive(driver)
 	m.await("test -e /run/driver")
 	m.run(`mkdir -p /run/udev/rules.d; sed s,drivers/nvidia,drivers/virtio-pci, /usr/lib/udev/rules.d/90-muster.rules >/run/udev/rules.d/test.rules
 		udevadm control --reload; echo add >/sys/bus/pci/drivers/virtio-pci/uevent`)
-	m.await("muster hosts | grep -i 'closed.*fabric'")
+	m.await("muster hosts | grep 'closed to new ranks: the NVSwitch fabric is not ready'")
 	m.arrive(fabric)
 	m.await("muster explain train | grep 'user ann'")
 	m.arrive(directory)
@@ -127,5 +127,5 @@ func TestReboot_AJobRunsAgainAlthoughPartsOfTheMachineAreLate(t *testing.T) {
 	m.arrive(fileServer)
 	m.awaitStarts("ann", "ann", "ann")
 	require.Equal(t, agent, m.agent("MainPID"))
-	m.await("muster alarm | grep 'No alarms'")
+	m.await("muster alarm list >/run/alarms; ! grep GPU /run/alarms")
 }
