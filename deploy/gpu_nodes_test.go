@@ -9,8 +9,8 @@ import (
 	"muster/cmd/testing/need"
 )
 
-// The script runs with a /dev and a /proc of its own. Its only programs are sed and stand-ins, which
-// print their arguments.
+// The script runs with a /dev and a /proc of its own. Its only programs are sed and stand-ins,
+// which print their arguments.
 func TestGPUNodes_CallsOnlyWhatIsNeeded(t *testing.T) {
 	t.Parallel()
 	need.Command(t, "run it as root", "unshare", "--mount", "mount", "-t", "tmpfs", "none", "/proc")

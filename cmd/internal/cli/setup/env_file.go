@@ -11,7 +11,7 @@ import (
 	"muster/transport/smallfile"
 )
 
-// An envFile is a file that a unit names in EnvironmentFile=. Its syntax resembles the shell's, but:
+// An envFile is a file that a unit names in EnvironmentFile=. It differs from a shell script:
 //
 //   - Blanks may surround a name and its value, and a line without "=" is ignored.
 //   - A comment begins with "#" or ";", and only at the start of a line.
@@ -25,7 +25,7 @@ type envFile struct {
 	continuesComments bool
 }
 
-// An assignment is a variable of an envFile. text[start:end] reaches from its name to its line break.
+// An assignment is a variable of an envFile. text[start:end] has its name and its value.
 type assignment struct {
 	name, value string
 	start, end  int
@@ -113,7 +113,7 @@ func (f envFile) valueAt(at int) (value string, end, next int) {
 	return parts.String() + rest, end, end
 }
 
-// quotedPart reads from the quotation mark at an offset to the closing one, or to the end of the text.
+// quotedPart reads from a quotation mark to the closing one, or to the end of the text.
 func quotedPart(text string, at int) (part string, closing int) {
 	mark := text[at]
 	var read []byte
@@ -154,7 +154,7 @@ func skip(text string, at int, characters string) int {
 	return len(text) - len(strings.TrimLeft(text[at:], characters))
 }
 
-// find returns the first offset, from at on, that has one of the characters, or the end of the text.
+// find returns the first offset, from at on, that has one of the characters, or else the end.
 func find(text string, at int, characters string) int {
 	if i := strings.IndexAny(text[at:], characters); i >= 0 {
 		return at + i

@@ -60,7 +60,7 @@ func inService(path string) string {
 	return filepath.Join(serverHome, strings.TrimPrefix(path, "~/"))
 }
 
-// isSpellingOnly reports whether the server reads both values of a change alike, such as 7d and 168h.
+// isSpellingOnly reports whether both values mean the same to the server, such as 7d and 168h.
 func isSpellingOnly(c change) bool {
 	before, errBefore := meaningOf(setting{c.key, c.before})
 	after, errAfter := meaningOf(c.setting)

@@ -14,7 +14,8 @@ import (
 )
 
 // A yamlFile is a configuration of the server. It is edited by lines, since the YAML library would
-// drop blank lines and move comments. The server's own reader finds the entries, and confirms each edit.
+// drop blank lines and move comments. The server's own reader finds the entries, and confirms
+// each edit.
 type yamlFile struct {
 	lines   []string // with their line breaks
 	entries []yamlEntry

@@ -21,8 +21,6 @@ type installedMachine struct {
 }
 
 func newInstalledMachine(t *testing.T) installedMachine {
-	need.RealTime(t)
-	t.Parallel()
 	need.Command(t, "run it as root", "unshare", "--mount", "setpriv", "--reuid=nobody", "true")
 	m := installedMachine{t, t.TempDir()}
 	prepare := exec.Command("sh", "-ec", `umask 022; mkdir -p etc/muster run/bin run/systemd/system lib/muster
@@ -81,6 +79,8 @@ func (m installedMachine) invite() (command string) {
 }
 
 func TestSetupHost_KeepsWhatTheAdministratorWrote(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
 	m := newInstalledMachine(t)
 	m.write("host.env", "")
 	require.Contains(t, m.run(m.invite()), "Logged in as pool")
@@ -109,6 +109,8 @@ func TestSetupHost_KeepsWhatTheAdministratorWrote(t *testing.T) {
 }
 
 func TestSetupHost_AFailedStartCanBeCorrected(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
 	m := newInstalledMachine(t)
 	m.write("host.env", "")
 	m.invite()
@@ -118,6 +120,8 @@ func TestSetupHost_AFailedStartCanBeCorrected(t *testing.T) {
 }
 
 func TestSetupServer_EditsAnyFileThatTheServerAccepts(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
 	m := newInstalledMachine(t)
 	m.write("secret", tlsconf.NewSecret().Text())
 	m.run("install -o 999 -m 600 /etc/muster/secret /var/lib/muster/mine")
@@ -144,6 +148,8 @@ func TestSetupServer_EditsAnyFileThatTheServerAccepts(t *testing.T) {
 }
 
 func TestSetupServer_FindsItsFilesAsTheServiceDoes(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
 	m := newInstalledMachine(t)
 	const config, setUp = "node: n1\npeers: [ n1 = 127.0.0.1 ]\nretention: 7d\n", "muster setup server --peers n1=127.0.0.1 -- --retention "
 	m.write("server.yaml", config)

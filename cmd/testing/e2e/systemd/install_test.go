@@ -125,7 +125,7 @@ func TestInstall_TheExamplesWithGPUsWork(t *testing.T) {
 	m.run("useradd --create-home --key HOME_MODE=0700 carol; install -o carol -m 600 carol.invitation ~carol")
 	require.Contains(t, m.run(as("carol", m.example(asCarol))), "carol has GPU 0 in /home/carol")
 
-	// The guest has no CUDA. So the drill can only show that its ranks start, and look for the library.
+	// The guest has no CUDA. So the drill can only show that its ranks start, and miss it.
 	m.run("mkdir -p /opt/venv/bin; ln -s /usr/bin/python3 /opt/venv/bin/python")
 	t.Cleanup(func() { m.run("rm -r /opt/venv") })
 	out, _ := m.try(strings.Replace(m.example(withGPUs), " --python ", " --only gpus --python ", 1))
