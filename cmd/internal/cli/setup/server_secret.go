@@ -45,8 +45,8 @@ func (r *serverRun) placeSecret(name string, owner *syscall.Credential) error {
 		return err
 	}
 	if name == "" && text != "" {
-		return fmt.Errorf("cannot use the secret that you passed: %s sets MUSTER_SECRET, or %s sets insecure; remove that line, or pass no secret",
-			serverVariables, serverConfig)
+		return fmt.Errorf("cannot use the secret that you passed: %s sets MUSTER_SECRET, or %s sets insecure; "+
+			"remove that line, or pass no secret", serverVariables, serverConfig)
 	}
 	if name == "" {
 		return nil

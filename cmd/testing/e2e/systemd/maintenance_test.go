@@ -16,7 +16,9 @@ func (m machine) withIdleServices(names string) {
 	each := "cd /run/systemd/system; for name in " + names + "; do "
 	m.run(installIdler + "; " + each + `printf '[Service]\nType=exec\nExecStart=idler infinity\n' >$name.service; done`)
 	m.run("systemctl start " + names)
-	m.t.Cleanup(func() { m.run("systemctl stop " + names + "; rm /usr/local/bin/idler; " + each + "rm $name.service; done") })
+	m.t.Cleanup(func() {
+		m.run("systemctl stop " + names + "; rm /usr/local/bin/idler; " + each + "rm $name.service; done")
+	})
 }
 
 // The mode "a" restarts services without a question, which is the default of Ubuntu 24.04.

@@ -117,7 +117,8 @@ func TestReboot_AJobRunsAgainAlthoughPartsOfTheMachineAreLate(t *testing.T) {
 	// The guest cannot load a driver with NVIDIA's name, so another driver's event stands in.
 	m.arrive(driver)
 	m.await("test -e /run/driver")
-	m.run(`mkdir -p /run/udev/rules.d; sed s,drivers/nvidia,drivers/virtio-pci, /usr/lib/udev/rules.d/90-muster.rules >/run/udev/rules.d/test.rules
+	m.run(`mkdir -p /run/udev/rules.d
+		sed s,drivers/nvidia,drivers/virtio-pci, /usr/lib/udev/rules.d/90-muster.rules >/run/udev/rules.d/test.rules
 		udevadm control --reload; echo add >/sys/bus/pci/drivers/virtio-pci/uevent`)
 	m.await("muster hosts | grep 'closed to new ranks: the NVSwitch fabric is not ready'")
 	m.arrive(fabric)
