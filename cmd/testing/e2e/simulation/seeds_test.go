@@ -116,8 +116,8 @@ func runSeed(seed uint64, kept []int, runsTwice bool, sum *summary) {
 	}
 }
 
-// plansOf takes the values of -having and -rules. Without the first, only some seeds get the special
-// variants. Those variants need the newest rules.
+// plansOf takes the values of -having and -rules. Without the first, only some seeds get the
+// special variants. Those variants need the newest rules.
 func plansOf(seed uint64, having string, rules uint32) (plans []plan) {
 	mayBeNewest := rules == 0 || rules == fsm.MachineVersion
 	offer := func(p plan, isItsTurn bool) {

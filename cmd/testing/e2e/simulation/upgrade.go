@@ -11,15 +11,17 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A usual plan may start with older rules. One of its faults is then the upgrade to the newest ones.
-// A version is only opened after a release, so each version below the newest is a released one.
+// A usual plan may start with older rules. One of its faults is then the upgrade to the newest
+// ones. A version is only opened after a release, so each version below the newest is a released
+// one.
 
 // previousRules is the version from which most users upgrade.
 const previousRules = fsm.MachineVersion - 1
 
 // firstRulesOf returns the version with which the usual plan of a seed starts. Even seeds get the
-// newest. Odd seeds take turns, so that a few of them cover all older versions, and the previous one
-// has three turns. If the newest is 7, the seeds 1, 3, 5 and so on get 1, 2, 3, 4, 5, 6, 6, 6, 1.
+// newest. Odd seeds take turns, so that a few of them cover all older versions, and the previous
+// one has three turns. If the newest is 7, the seeds 1, 3, 5 and so on get 1, 2, 3, 4, 5, 6, 6, 6,
+// 1.
 func firstRulesOf(seed uint64) uint32 {
 	if seed%2 == 0 {
 		return fsm.MachineVersion

@@ -162,9 +162,9 @@ func (h *poolHistory) wasNotAwaited(late, successor Run) bool {
 	return h.rules.mayLack(closedHostsKeepStartingRanks, late.From.Add(-h.lease)) && isPartial && wasClosed
 }
 
-// awaitsEndedMaster reports whether older rules have left a world without the port at which its ranks
-// meet, after the ranks of its first place had ended. No host will report another port, and an upgrade
-// does not bring the lost one back.
+// awaitsEndedMaster reports whether older rules have left a world without the port at which its
+// ranks meet, after the ranks of its first place had ended. No host will report another port, and
+// an upgrade does not bring the lost one back.
 func (h *poolHistory) awaitsEndedMaster(s sighting, w *musterv1.WorldView, runs []Run) bool {
 	gate := uint32(replacedMastersKeepPort)
 	if w.MasterAddress == "" {
@@ -179,8 +179,8 @@ func (h *poolHistory) awaitsEndedMaster(s sighting, w *musterv1.WorldView, runs 
 	return w.MasterPort == 0 && hasEndedBeforeFix && !slices.ContainsFunc(w.Procs, mayYetStart)
 }
 
-// mayStartLate reports whether a run may belong to a world that older rules have ended, and replaced
-// by one of some generations, while a host could still start it.
+// mayStartLate reports whether a run may belong to a world that older rules have ended, and
+// replaced by one of some generations, while a host could still start it.
 func (s *set) mayStartLate(run Run, generations []uint64) bool {
 	return s.rules < jobsAwaitOrders && slices.Max(generations) > run.Generation
 }

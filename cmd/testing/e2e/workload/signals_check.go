@@ -100,9 +100,9 @@ func (h *poolHistory) shrinksAtStart(run Run, runs []Run, span Span) bool {
 	return h.wasStoppedAs(run, runs, "a host has gone before it started its ranks")
 }
 
-// meetsNewAgent reports whether the agent of a run, or of its peers, has lost its state, and its lease
-// ran into a span. The next agent must await the end of that lease unless the leader has seen its
-// predecessor go. Its join then ends the ranks of that host, which is a cause for their peers.
+// meetsNewAgent reports whether the agent of a run, or of its peers, has lost its state, and its
+// lease ran into a span. The next agent must await the end of that lease unless the leader has seen
+// its predecessor go. Its join then ends the ranks of that host, which is a cause for their peers.
 func (h *poolHistory) meetsNewAgent(run Run, runs []Run, span Span) bool {
 	hostsOfPeers := h.placed[run.Generation]
 	if run.Job != "" && h.jobs[run.World].role != taskRole {
