@@ -55,7 +55,8 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	case "uncordon": // The zero req.State lets the host get work.
 		cmd.Short = "Resume scheduling on a host after a cordon, a drain or a failed check"
 		cmd.Long = `Resume scheduling on a host after a cordon, a drain or a failed check. This also resets the host's
-failure count. To return a GPU that is out of service, specify it with --gpu.`
+failure count, and ends the alarm about missing GPUs. To return a GPU that is out of service,
+specify it with --gpu.`
 	case "drain":
 		req.State = musterv1.Scheduling_STATE_DRAINING
 		cmd.Short = "Move or stop the jobs on a host, and stop scheduling new jobs on it"

@@ -97,6 +97,7 @@ export function hostLook(host) {
   if (host.scheduling?.state === "STATE_DRAINING") return look("hurt", "half", host.usedSlots || host.usedAllowance ? "Draining" : "Drained");
   if (host.unwell) return look("hurt", "square", "Set aside");
   if (gpusOut(host).length) return look("hurt", "bang", plural(gpusOut(host).length, "GPU") + " out");
+  if (host.expectedGpus) return look("hurt", "bang", "GPUs missing");
   return host.slowJobs ? look("hurt", "clock", "Slow") : RANK.alive;
 }
 

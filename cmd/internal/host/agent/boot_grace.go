@@ -17,7 +17,7 @@ import (
 
 // After a boot, the directory service and network file systems may be later than the agent. Their
 // absence looks like a deleted user or a mistyped path. So until Config.GraceEnd the agent refuses
-// such a rank as late, and its world waits or moves instead of failing. So it does with a job
+// such a rank as late, and its world waits or moves instead of failing. It also refuses a job
 // that names no GPUs, and would silently run without those that a late driver has yet to provide.
 //
 // The agent looks before it confirms the order. The other hosts of the world wait for the port of
