@@ -16,5 +16,6 @@ exec podman --cgroup-manager cgroupfs --runtime crun run --rm --cgroups disabled
 	--env 'MUSTER_*' --env 'TORCH*' --env 'NCCL_*' --env 'MASTER_*' --env 'LOCAL_*' --env 'GROUP_*' --env 'ROLE_*' \
 	--env RANK --env NODE_RANK --env WORLD_SIZE --env OMP_NUM_THREADS --env PYTHONUNBUFFERED \
 	--env CUDA_VISIBLE_DEVICES --env CUDA_DEVICE_ORDER --env HIP_VISIBLE_DEVICES --env ROCR_VISIBLE_DEVICES \
-	--env 'JAX_*' --env 'OMPI_*' --env 'PMI_*' --env 'PMIX_*' --env 'SLURM_*' \
+	--env GLOO_SOCKET_IFNAME --env TP_SOCKET_IFNAME \
+	--env 'JAX_*' --env 'OMPI_*' --env 'PRTE_*' --env 'PMI_*' --env 'PMIX_*' --env 'SLURM_*' \
 	"$@"
