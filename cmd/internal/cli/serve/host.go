@@ -189,7 +189,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	cfg.Client = muster
 	cfg.Insecure = c.Access.Insecure
 	cfg.Inherited = inherited
-	cfg.GraceEnd = endOfBootGrace(state, service, replaced)
+	setBootGrace(&cfg, service, replaced)
 	if err := f.isolatePrograms(c, &cfg); err != nil {
 		return err
 	}
@@ -208,7 +208,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 		runtime.LockOSThread() // the next agent and its programs inherit the timer slack of this thread
 		defer runtime.UnlockOSThread()
 		restoreTimers()
-		replaceOnHangup(ctx, hangups, running, service, cfg.GraceEnd, cfg.Logger)
+		replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
 	}()
 	return running.Run(ctx, daemon.SecondInterrupt())
 }

@@ -22,23 +22,19 @@ import (
 // bootGrace is how long a missing user or directory only delays a job.
 const bootGrace = 10 * time.Minute
 
-// endOfBootGrace returns the uptime at which the grace of this agent ends; 0 if it has none.
+// setBootGrace gives an agent its grace. inherited is the value of replacedVariable.
 //
-// An agent that returns gets the grace even without a reboot, as in a container: it has forgotten
-// which users exist. The first agent of a machine gets it only as a service, since a person who
-// starts it by hand is better served by an error at once. inherited is the value of
-// replacedVariable.
-func endOfBootGrace(state *statedir.Dir, service *daemon.Systemd, inherited string) time.Duration {
-	switch {
-	case inherited != "":
-		end, _ := time.ParseDuration(inherited) // older agents pass no duration
-		return end
-	case state.LastJoin().Name != "":
-		return state.Machine().Uptime() + bootGrace
-	case service.IsService():
-		return bootGrace
+// The first agent of a machine gets a grace only as a service, since a person who starts it by hand
+// is better served by an error at once.
+func setBootGrace(cfg *agent.Config, service *daemon.Systemd, inherited string) {
+	if inherited != "" {
+		cfg.GraceEnd, _ = time.ParseDuration(inherited) // older agents pass no duration
+		return
 	}
-	return 0
+	cfg.GraceOfReturn = bootGrace
+	if service.IsService() {
+		cfg.GraceEnd = bootGrace
+	}
 }
 
 // presentDevices returns those of the asked devices that the machine has now, if an earlier agent

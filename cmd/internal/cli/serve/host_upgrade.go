@@ -42,9 +42,7 @@ func catchHangups(servesPool bool) chan os.Signal {
 
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
 // the ranks. A SIGHUP that arrives during a shutdown causes no upgrade.
-func replaceOnHangup(
-	ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, graceEnd time.Duration, log hclog.Logger,
-) {
+func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
 	binary, err := os.Executable() // This comes first, since a file that was replaced has no path.
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)
@@ -65,7 +63,8 @@ func replaceOnHangup(
 		// End this agent's helper processes, and freeze the commands of `muster exec` for the next one.
 		running.Release()
 		commandVariables, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
-		env := slices.Concat(os.Environ(), service.Variables, commandVariables, []string{replacedVariable + "=" + graceEnd.String()})
+		replaced := replacedVariable + "=" + running.GraceEnd().String()
+		env := slices.Concat(os.Environ(), service.Variables, commandVariables, []string{replaced})
 		err := syscall.Exec(binary, os.Args, env) // It returns only if it fails.
 		takeBack()
 		signal.Notify(hangups, syscall.SIGHUP)

@@ -116,6 +116,7 @@ func New(cfg Config) (*Agent, error) {
 		}
 	}
 	a.orders = orders
+	a.beginGrace()
 	a.lastOfEarlierBoot = cfg.State.LastOfEarlierBoot(orders)
 	for _, order := range orders {
 		if store, ok := cfg.Output.(logs.Store); ok && order.GetId() <= a.lastOfEarlierBoot {

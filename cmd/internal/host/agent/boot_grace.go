@@ -35,6 +35,17 @@ type lateError struct{ error }
 
 func (lateError) Is(target error) bool { return target == client.ErrHostIsLate }
 
+// beginGrace gives an agent that returns its grace, unless adopted programs show that the machine
+// has been up. It does not ask for a new boot, which a container may not see.
+func (a *Agent) beginGrace() {
+	if a.cfg.GraceOfReturn > 0 && a.cfg.State.LastJoin().Name != "" && !a.hasKeepers() {
+		a.cfg.GraceEnd = a.machine.Uptime() + a.cfg.GraceOfReturn
+	}
+}
+
+// GraceEnd returns Config.GraceEnd for an agent that replaces this one.
+func (a *Agent) GraceEnd() time.Duration { return a.cfg.GraceEnd }
+
 // mayBeLateFor reports whether the agent may refuse an order as late.
 func (a *Agent) mayBeLateFor(order *musterv1.SpawnOrder) bool {
 	return order.GetAcceptsLateHost() && a.cfg.GraceEnd > 0 && a.machine.Uptime() < a.cfg.GraceEnd

@@ -62,6 +62,9 @@ type Config struct {
 	// GraceEnd is the machine's uptime until which a missing user or directory only delays a rank: see
 	// boot_grace.go. 0 = no grace.
 	GraceEnd time.Duration
+	// GraceOfReturn replaces GraceEnd if the agent returns to its state directory and finds no
+	// program running. It counts from then. 0 = none.
+	GraceOfReturn time.Duration
 	// AskedDevices are the devices that --devices selects, of which Offer may lack some.
 	AskedDevices []string
 	// GPUs says how the devices are observed.
