@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -134,23 +135,32 @@ func TestOverload_DelaysOnlyItsCaller(t *testing.T) {
 	bob.must(t, "world", "create", "of-bob", "--procs", "1")
 }
 
-// TestOverload_RejectsWritesWithoutApplyingThem sends bursts of writes with ever longer deadlines.
+// TestOverload_RejectsWritesWithoutApplyingThem: while two of three servers are stopped, no write
+// ends, so a part of a burst must wait for its turn on any machine. If the third server has noticed
+// the outage before the burst arrives, it answers at once, and the test stops the others again.
 func TestOverload_RejectsWritesWithoutApplyingThem(t *testing.T) {
 	need.RealTime(t)
-	c := newSlowServer(t)
+	c := New(t, "--election-timeout", "3s")
 	ann := c.newGRPCUser(t, "ann", "vision")
+	signalOthers := func(signal syscall.Signal) {
+		for _, s := range c.Servers[1:] {
+			s.Signal(signal)
+		}
+	}
 	var rejected []string
-	deadline := 10 * time.Millisecond
+	round := 0
 	c.Eventually("a rejected write", func() bool {
-		c.must("world", "create", fmt.Sprint("other-", deadline), "--procs", "1") // a lone writer has a larger window
+		round++
 		view, err := c.client.Cluster().View(soon(t), &musterv1.ViewRequest{PageSize: 1})
 		require.NoError(t, err)
-		errs := make([]error, 500)
-		nameOf := func(i int) string { return fmt.Sprint("w", deadline.Milliseconds(), "-", i) }
+		signalOthers(syscall.SIGSTOP)
+		defer signalOthers(syscall.SIGCONT)
+		errs := make([]error, 600) // a lone writer has a window of 512
+		nameOf := func(i int) string { return fmt.Sprint("w", round, "-", i) }
 		var burst sync.WaitGroup
 		for i := range errs {
 			burst.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), deadline)
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 				defer cancel()
 				_, errs[i] = musterv1grpc.NewSystemServiceClient(ann.conn).UpsertWorld(ann.signed(ctx), &musterv1.UpsertWorldRequest{
 					Meta: &musterv1.RequestMeta{Id: fmt.Appendf(nil, "%16s", nameOf(i)), Issued: view.Number},
@@ -165,11 +175,11 @@ func TestOverload_RejectsWritesWithoutApplyingThem(t *testing.T) {
 				rejected = append(rejected, nameOf(i))
 			}
 		}
-		deadline += 10 * time.Millisecond
 		return len(rejected) > 0
 	})
+	c.must("world", "create", "last", "--procs", "1") // follows all writes that have reached the log
 	worlds := strings.Fields(c.must("world", "list"))
-	require.Contains(t, worlds, "other-10ms")
+	require.Contains(t, worlds, "last")
 	for _, name := range rejected {
 		require.NotContains(t, worlds, name)
 	}
