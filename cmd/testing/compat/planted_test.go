@@ -153,7 +153,7 @@ var plants = map[string]plant{
 	"a label of trouble":   {".go", `(job_trouble", .*)"owner"`, `$1"planted"`, by("metrics", `^muster_job_trouble\{owner\}$`)},
 
 	// Only v1.5.0 has these.
-	"a field of outboxes":   {".proto", `Outbox outbox = 660;`, `Outbox outbox = 999;`, by("protocol", `"outbox" on message`)},
+	"a field for backfill":  {".proto", `bool is_backfill = 600;`, `bool is_backfill = 999;`, by("protocol", `"is_backfill" on message`)},
 	"a function for events": {".go", `(func |client\.)RanksOf\(e`, `${1}PlantedRanksOf(e`, by("go", `client\.RanksOf: removed`)},
 	"a flag for pinning":    {".go", `"pin-cpus"`, `"planted-cpus"`, by("commands", `^muster host: --pin-cpus bool$`)},
 	"the rate of mail": {".go", `"mail-rate"`, `"planted-rate"`, map[string]string{
@@ -162,7 +162,7 @@ var plants = map[string]plant{
 	}},
 	"a metric of repairs":     {".go", `"muster_node_log_in_doubt"`, `"muster_planted_doubt"`, by("metrics", `^muster_node_log_in_doubt`)},
 	"the route of the log":    {".go", `"GET /debug/log"`, `"GET /debug/planted"`, by("routes", `^GET /debug/log$`)},
-	"a variable for GPU jobs": {".go", `\["SLURM_CPUS_PER_GPU"\]`, `["PLANTED"]`, by("variables", ` gets SLURM_CPUS_PER_GPU$`)},
+	"a variable for GPU jobs": {".go", `(cpus-per-task) cpus-per-gpu (gpus)`, `$1 $2`, by("variables", ` gets SLURM_CPUS_PER_GPU$`)},
 	"a Python name of v1.5.0": {".py", `\bdefault_cpus_per_gpu\b`, `planted_cpus`, by("python", `set_team\(default_cpus_per_gpu\)`)},
 }
 

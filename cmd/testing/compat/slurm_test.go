@@ -77,7 +77,7 @@ func addVariablesOfBatchJobs(found surface, c *site) {
 	c.must("sbatch --wait --array 5 --ntasks 1 --ntasks-per-node 1 --cpus-per-task 2 --gpus-per-node 1 --account a --qos q --wrap",
 		"env >of-script; srun env >of-task")
 	c.must("salloc --ntasks 1 --time 10 --account a --qos q sh -c", "env -u MUSTER_SERVERS >of-command")
-	c.must("sbatch --wait --gpus 1 --cpus-per-gpu 2 --wrap", "env | grep _PER_GPU >of-gpus")
+	c.must("sbatch --wait --gpus 1 --cpus-per-gpu 2 --wrap", "env | sed -n /_PER_GPU/p >of-gpus")
 	files := map[string]string{
 		"the script of sbatch": "of-script", "a task of srun": "of-task", "the command of salloc": "of-command",
 		"the script of sbatch --cpus-per-gpu": "of-gpus",
