@@ -156,7 +156,8 @@ func TestUpgrade_Standby(t *testing.T) {
 	requireGone(t, c, []int{parked})
 	w.explains("its imports wait at late.py:2, which writes")
 	c.must("world", "restart", "w", "--all")
-	w.eventually("started (warm|cold: the variable TMPDIR has changed)", "explain", "w") // v1.1.0 sets none
+	// v1.1.0 sets no TMPDIR. No release up to v1.5.0 sets the interface, which a host may need.
+	w.eventually("started (warm|cold: the variable (TMPDIR|GLOO_SOCKET_IFNAME) has changed)", "explain", "w")
 	w.restartsWarm(2, "library")
 	require.Zero(t, agent.Stop())
 }
