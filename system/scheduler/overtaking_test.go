@@ -34,6 +34,22 @@ func TestLoan_PassesToTheNextWorldThatItHasOvertaken(t *testing.T) {
 	}
 }
 
+// No plan names lenders for such a world, but the rules accept a Place that does.
+func TestLoan_IsNeverAWorldThatCannotBePreempted(t *testing.T) {
+	t.Parallel()
+	p := newPool(t).hosts(4, 4, "a")
+	p.create("busy", 2, limit(time.Hour))
+	p.create("big", 4)
+	p.Manual = true
+	p.create("plain", 1, priority(1))
+	place := p.Plan().Commands[0]
+	place.GetPlace().Lenders = []uint64{p.World("big").Record.Generation}
+	p.Manual = false
+	p.Do(place)
+	p.Run(2 * time.Hour)
+	require.True(t, p.Runs("plain"))
+}
+
 func TestDelays_AReservationWithoutATime(t *testing.T) {
 	t.Parallel()
 	for hostGPUs, limits := range map[int]*musterv1.TeamLimits{4: quota(16), 8: quota(4), 16: {MaxGpusPerUser: new(uint32(4))}} {

@@ -112,11 +112,13 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 		mayBorrow:      isPreemptible,
 		generation:     rec.Generation,
 		turn:           fsm.TurnOf(rec),
-		lenders:        rec.Lenders,
 		placedNs:       rec.PlacedNs,
 		lengthNs:       lengthOf(rec, spec.GetTimeLimitNs(), settings),
 		stopNs:         fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs(),
 		PoolWorld:      from,
+	}
+	if spec.GetPreemptible() { // The rules store the lenders of any world, but recall only these.
+		w.lenders = rec.Lenders
 	}
 	if from.FollowsTask {
 		w.turn = math.MaxUint64 // after each world that has arrived
