@@ -30,6 +30,16 @@ func (s *State) UncheckedStages() int {
 // Given is the places that hosts have.
 type Given map[*musterv1.PlaceRecord]bool
 
+// provisional returns the provisional record of the place p on the same host; nil if there is none.
+func (g Given) provisional(p *musterv1.PlaceRecord) *musterv1.PlaceRecord {
+	for earlier := range g {
+		if earlier.IsProvisional && earlier.World == p.World && earlier.Place == p.Place && earlier.Host == p.Host {
+			return earlier
+		}
+	}
+	return nil
+}
+
 // CheckPlacement returns the present places. Those that are not in before must have a host that
 // fits, and no world may wait that fits. Check cannot demand that all hosts fit, since ranks
 // keep running on a host that joins again with less. A nil before accepts every place.
@@ -42,9 +52,15 @@ func (s *State) CheckPlacement(before Given) (Given, error) {
 			if now[p] = true; before == nil || before[p] {
 				continue
 			}
+			foreign := slices.ContainsFunc(p.Devices, func(d string) bool { return !slices.Contains(h.rec.Spec.Devices, d) })
+			if earlier := before.provisional(p); earlier != nil && !p.IsProvisional {
+				if foreign && !slices.Equal(p.Devices, earlier.Devices) {
+					return nil, fmt.Errorf("place %d of world %s was moved to GPUs that host %s lacks", p.Place, name, h.name)
+				}
+				continue // It has only been settled, perhaps by a join with less.
+			}
 			value, suits := demandOf(w).suits(h)
 			values[value] = true
-			foreign := slices.ContainsFunc(p.Devices, func(d string) bool { return !slices.Contains(h.rec.Spec.Devices, d) })
 			if !suits || len(values) > 1 || foreign || h.unused().Slots < 0 || !h.admits(w.rec) {
 				return nil, fmt.Errorf("place %d of world %s went to host %s, which does not fit", p.Place, name, h.name)
 			}
