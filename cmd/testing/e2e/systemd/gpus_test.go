@@ -22,10 +22,20 @@ func (m machine) program(name, script string) {
 
 // withGPUs restarts the agent with flags, two nodes without a driver, and a stand-in nvidia-smi.
 func (m machine) withGPUs(flags string) {
+	m.t.Cleanup(m.acceptLossOfGPUs)
 	m.program("nvidia-smi", listGPUs)
 	m.run("for n in 0 1; do mknod -m 666 /dev/nvidia$n c 195 $n; done; echo 'HOST_FLAGS=--slots 4 " + flags + "' >/run/gpus.env")
 	m.dropIn("EnvironmentFile=/run/gpus.env")
 	m.t.Cleanup(func() { m.run("rm /dev/nvidia[01]") })
+}
+
+// acceptLossOfGPUs tells the cluster that the stand-ins are gone on purpose. The jobs of the next
+// test would otherwise wait for them.
+func (m machine) acceptLossOfGPUs() {
+	if !m.t.Failed() {
+		m.await("muster alarm list | grep 'n1 has fewer GPUs than before'")
+		m.run("muster uncordon n1")
+	}
 }
 
 func TestGPUs_OnlyTheAgentReadsTheKernelLog(t *testing.T) {

@@ -47,6 +47,7 @@ const train = `if [ -c /dev/nvidia-uvm -a -e /run/fabric ]; then id -un; else ec
 
 // withLateParts gives the machine the lateParts, and starts a job of ann that needs them all.
 func (m machine) withLateParts() {
+	m.t.Cleanup(m.acceptLossOfGPUs)
 	m.t.Cleanup(func() {
 		if m.t.Failed() {
 			return
