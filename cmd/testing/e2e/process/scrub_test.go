@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -66,8 +68,14 @@ func TestScrub_RepairsTheFilesOfARunningServer(t *testing.T) {
 	c.patience = 2 * patience
 	s := c.Servers[0]
 	c.must("world", "create", "precious", "--procs", "2")
+	// Each append copies the last page of the log, and might leave the damage behind in a free page.
+	for i := range 8 {
+		c.must("world", "create", fmt.Sprint("filler-", i), "--procs", "1", "--label", "large="+strings.Repeat("x", 3000))
+	}
 	sound := s.metrics()
+	s.Signal(syscall.SIGSTOP) // or it could reuse a free page that is about to be spoiled
 	spoil(t, filepath.Join(s.Dir, "raft.db"), "precious")
+	s.Signal(syscall.SIGCONT)
 
 	c.shows("has replaced damaged files from its memory", "alarm", "list")
 	repaired := s.metrics()
