@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/slurm"
 )
@@ -22,7 +23,7 @@ var musterEquivalents = map[string]string{
 	"SLURM_PROCID": "RANK", "SLURM_LOCALID": "LOCAL_RANK", "SLURM_NODEID": "NODE_RANK",
 	"SLURM_NTASKS": "WORLD_SIZE", "SLURM_NPROCS": "WORLD_SIZE", "SLURM_NTASKS_PER_NODE": "LOCAL_WORLD_SIZE",
 	"SLURM_NNODES": "GROUP_WORLD_SIZE", "SLURM_JOB_NUM_NODES": "GROUP_WORLD_SIZE",
-	"SLURM_SUBMIT_DIR": submitDirVariable, "SLURM_TMPDIR": "TMPDIR",
+	"SLURM_SUBMIT_DIR": rankenv.SubmitDirVariable, "SLURM_TMPDIR": "TMPDIR",
 }
 
 // warnOfSlurm prints what a command and its script expect of Slurm, and will not get.

@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -42,9 +43,6 @@ type Submit struct {
 
 // PrivateName is the default name of a private job. The usual default would reveal its command.
 const PrivateName = "private"
-
-// submitDirVariable names the directory in which a job was submitted.
-const submitDirVariable = "MUSTER_SUBMIT_DIR"
 
 func (f *Submit) Register(cmd *cobra.Command) {
 	f.world.Register(cmd)
@@ -145,8 +143,8 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	warnOfOutputFile(cmd, req.Spec, "--log-file", f.logFile)
 	warnOfOutputFile(cmd, req.Spec, "--error-file", f.errorFile)
 	exec := req.Spec.Exec
-	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == submitDirVariable }) {
-		exec.Variables = append(exec.Variables, &musterv1.Label{Key: submitDirVariable, Value: here})
+	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == rankenv.SubmitDirVariable }) {
+		exec.Variables = append(exec.Variables, &musterv1.Label{Key: rankenv.SubmitDirVariable, Value: here})
 	}
 	noteExportsBeatenByImage(cmd, f.Export, exec)
 	req.Spec.Ulimits = f.Ulimits()

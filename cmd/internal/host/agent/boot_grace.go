@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -26,9 +27,6 @@ import (
 // lookTimeout bounds the wait for a file system. After it the keeper meets the same mount, and
 // tells the user which path it waits for.
 const lookTimeout = 10 * time.Second
-
-// submitDirVariable has the directory in which `muster submit` ran.
-const submitDirVariable = "MUSTER_SUBMIT_DIR"
 
 // lateError says what this host does not have yet. It is a client.ErrHostIsLate.
 type lateError struct{ error }
@@ -120,7 +118,7 @@ func isOfHost(dir string, exec *musterv1.Exec, u *machine.User) bool {
 		parents = append(parents, u.Home)
 	}
 	for _, v := range exec.GetVariables() {
-		if v.GetKey() == submitDirVariable {
+		if v.GetKey() == rankenv.SubmitDirVariable {
 			parents = append(parents, v.GetValue())
 		}
 	}

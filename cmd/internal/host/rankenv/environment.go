@@ -20,6 +20,9 @@ import (
 // found by it.
 const RunVariable = "MUSTER_RUN"
 
+// SubmitDirVariable names the directory in which a job was submitted.
+const SubmitDirVariable = "MUSTER_SUBMIT_DIR"
+
 // Mark returns the entry "MUSTER_RUN=value" for a spawn order. The value is unique across agents
 // and clusters, and does not reveal the agent's key.
 func Mark(order uint64, key string) string {
