@@ -33,7 +33,7 @@ func splitAsSystemd(value string) (words []string) {
 				at++
 				word = append(word, value[at])
 			case c == '\\':
-			case c == mark:
+			case mark != 0 && c == mark:
 				mark = 0
 			case mark == 0 && (c == '"' || c == '\''):
 				mark = c

@@ -50,6 +50,7 @@ func FuzzEnvFile(f *testing.F) {
 		f.Add(c.text, false, `a "b" '$C' \`)
 		f.Add(c.text+"#\\\n", true, "")
 	}
+	f.Add("", false, "\x00")
 	f.Fuzz(func(t *testing.T, text string, continuesComments bool, word string) {
 		file := envFile{text, continuesComments}
 		file.text = file.with(setting{"A", quoteForSystemd([]string{"x", word})})
