@@ -15,24 +15,38 @@ import (
 //
 // For example, a server with 100 MiB of live heap collects at about 400 MiB. With 256 MiB it
 // collects at 768 MiB, and with 1 GiB at 2 GiB.
+//
+// A collection does not scan data without pointers, such as the stored environments of jobs. A heap
+// that is mostly such data is cheap to collect, so it may grow less. If only 20 MiB of that 1 GiB
+// must be scanned, the server collects after 160 MiB of garbage.
 const (
 	// ServerGarbage and AgentGarbage are that allowance, in bytes. A host's memory is for its ranks.
 	ServerGarbage, AgentGarbage = 512 << 20, 32 << 20
+	// RecoveryGarbage is the allowance of `muster server recover`, which has no heartbeats to delay.
+	RecoveryGarbage = 32 << 20
 
-	minPercent = 100 // the lowest GOGC
+	minPercent = 100 // the lowest GOGC, unless the heap is cheap to collect
 	maxPercent = 300 // the highest GOGC
+
+	// A heap that is cheap to collect may grow by the largest of these.
+	garbagePerScanned = 8 // bytes of garbage for each byte that a collection scans
+	minCheapGarbage   = 64 << 20
+	minCheapPercent   = 10
 
 	// Go also collects after two minutes without a collection. That was a sixth of the processor time
 	// in "bench hosts", so a quiet server waits for maxQuiet instead.
 	quietAfter, maxQuiet = 100 * time.Second, 10 * time.Minute
 )
 
-// garbagePercent returns the GOGC value for a heap with this many live bytes.
-func garbagePercent(live, maxGarbage uint64) int {
+// garbagePercent returns the GOGC value for a heap with this many live bytes. scanned is how many
+// bytes a collection scans for pointers.
+func garbagePercent(live, scanned, maxGarbage uint64) int {
 	if live == 0 {
 		return maxPercent
 	}
-	return int(max(minPercent, min(maxPercent, maxGarbage*100/live)))
+	bySize := max(minPercent, min(maxPercent, maxGarbage*100/live))
+	byCost := max(minCheapPercent, max(minCheapGarbage, garbagePerScanned*scanned)*100/live)
+	return int(min(bySize, byCost))
 }
 
 // TuneGarbage adapts GOGC after each collection until ctx ends, unless the environment sets GOGC.
@@ -41,7 +55,7 @@ func TuneGarbage(ctx context.Context, maxGarbage uint64) {
 		return
 	}
 	for ctx.Err() == nil {
-		percent := garbagePercent(runtimeMetric("/gc/heap/live:bytes"), maxGarbage)
+		percent := garbagePercent(runtimeMetric("/gc/heap/live:bytes"), runtimeMetric("/gc/scan/total:bytes"), maxGarbage)
 		if percent != int(runtimeMetric("/gc/gogc:percent")) {
 			debug.SetGCPercent(percent) // stops all goroutines
 		}

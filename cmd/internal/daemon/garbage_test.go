@@ -12,9 +12,19 @@ func TestGarbagePercent(t *testing.T) {
 	for live, percent := range map[uint64]int{
 		0: 300, 4 << 20: 300, 128 << 20: 300, 256 << 20: 200, 512 << 20: 100, 8 << 30: 100,
 	} {
-		require.Equal(t, percent, garbagePercent(live, ServerGarbage), "%d MiB", live>>20)
+		require.Equal(t, percent, garbagePercent(live, live/2, ServerGarbage), "%d MiB", live>>20)
 	}
-	require.Equal(t, 100, garbagePercent(40<<20, AgentGarbage))
+	require.Equal(t, 100, garbagePercent(40<<20, 1<<20, AgentGarbage))
+}
+
+// A heap that has few pointers, such as one of stored environments, may grow less.
+func TestGarbagePercent_CheapHeap(t *testing.T) {
+	for _, c := range []struct {
+		liveMiB, scannedMiB uint64
+		percent             int
+	}{{16, 1, 300}, {200, 5, 32}, {1024, 20, 15}, {1024, 128, 100}, {8192, 20, 10}} {
+		require.Equal(t, c.percent, garbagePercent(c.liveMiB<<20, c.scannedMiB<<20, ServerGarbage), "%+v", c)
+	}
 }
 
 var garbage []byte
