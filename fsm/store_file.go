@@ -10,6 +10,7 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/klauspost/compress/s2"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -156,6 +157,9 @@ type FileReader struct {
 	trailer      *musterv1.SnapshotTrailer
 	sum          recordSum
 	offset, next int64 // where the last frame and the next frame begin
+	// buffer takes the body of every frame. If it is nil, each body gets its own memory, since a
+	// caller outside this package may keep the body.
+	buffer []byte
 }
 
 // NewFileReader reads a state file up to its first record. It refuses a format that this binary
@@ -253,7 +257,10 @@ func (f *FileReader) readFrame() ([]byte, error) {
 			ErrStateFile, n, maxRecord)
 	}
 	f.next += int64(len(head)) + int64(n)
-	body := make([]byte, n)
+	body := slices.Grow(f.buffer[:0], int(n))[:n]
+	if f.buffer != nil {
+		f.buffer = body
+	}
 	if _, err := io.ReadFull(f.r, body); err != nil {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, noEOF(err))
 	}

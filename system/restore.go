@@ -114,7 +114,10 @@ func receive(r io.Reader, maxBytes int64) (*upload, error) {
 	file := &upload{header: f.Header()}
 	var records []byte // of the next chunk, written by fsm.AppendRecord
 	pack := func() {
-		chunk := bytes.Clone(fsm.PackRecords(records)) // frees unused capacity
+		chunk := fsm.PackRecords(records)
+		if unused := cap(chunk) - len(chunk); unused > len(chunk)/16 { // Ciphertexts leave almost none.
+			chunk = bytes.Clone(chunk)
+		}
 		file.chunks, records = append(file.chunks, chunk), records[:0]
 	}
 	err = f.CheckRestore(maxBytes, func(body []byte) error {

@@ -28,7 +28,7 @@ func newNeedsScanner() *needsScanner {
 	go func() {
 		defer close(s.done)
 		s.needs, s.err = statefile.ReadNeeds(r)
-		_, _ = io.Copy(io.Discard, r) // The upload goes on, and the leader judges the file.
+		_ = r.Close() // Later writes fail at once. The upload goes on, and the leader judges the file.
 	}()
 	return s
 }
