@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"muster/cmd/internal/cli/admin"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
 	"muster/raftnode/storage"
@@ -132,6 +134,9 @@ index.`,
 			if file == "" && cmd.Flags().Changed("include-uncommitted") {
 				parse.Warn(cmd.ErrOrStderr(), "--include-uncommitted has no effect without --save: the cluster keeps everything in its log")
 			}
+			tuning, stopTuning := context.WithCancel(cmd.Context())
+			defer stopTuning()
+			go daemon.TuneGarbage(tuning, daemon.RecoveryGarbage)
 			if file == "" {
 				return recoverCluster(c, cmd, dir)
 			}

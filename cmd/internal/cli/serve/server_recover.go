@@ -47,6 +47,7 @@ func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
 			return err
 		}
 	}
+	last := lastEventText(state) // before RestoreAlone, which frees the memory of state
 	newDir, err := os.MkdirTemp(dir, "recovering-")
 	if err != nil {
 		return err
@@ -63,7 +64,6 @@ func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
 	if err := storage.Replace(dir, newDir, backup); err != nil {
 		return fmt.Errorf("replace the data in %s: %w", dir, err)
 	}
-	last := lastEventText(state)
 	return c.Printer(cmd).Line(`Node %s is now a cluster of one, with the state after its last log entry, %d.
 Its last event: %s
 May be lost: later changes, which only the other servers had.
