@@ -35,6 +35,7 @@ FAILOVER ?= 100
 # The same for "make heal".
 HEAL ?= 100
 # Flags of the other benchmarks; -h lists them.
+BACKUP ?=
 BENCH ?=
 HOSTS ?=
 SAVES ?=
@@ -337,8 +338,8 @@ bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a
 	go run ./cmd/testing/bench saves $(SAVES)
 
 .PHONY: bench-backup
-bench-backup: build ## save and restore 1 GiB of environments: ten minutes, 14 GiB of memory
-	go run ./cmd/testing/bench backup
+bench-backup: benchmarks ## save and restore 1 GiB of environments, and compare with etcd: five minutes, 10 GiB of memory
+	.build/bench backup $(BACKUP)
 
 bench-scheduler: ## replay the CSV file TRACE in virtual time; or 20,000 random jobs, and time plans for 10,000 hosts: 7 minutes
 	go run ./cmd/testing/bench scheduler $(if $(TRACE),-trace '$(TRACE)') $(SCHEDULER)

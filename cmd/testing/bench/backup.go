@@ -21,21 +21,59 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// backupConfig is for the measurement of a backup with 1 GiB of environments.
+// backupConfig is for the measurement of a large backup, and the comparison with etcd.
 type backupConfig struct {
-	procs int
-	store string
+	mib    int // of environments
+	procs  int
+	rounds int
+	store  string
+	binary string
+	// serverFlags are further flags of the servers, for tests.
+	serverFlags []string
 }
 
 func (cfg *backupConfig) flags() *flag.FlagSet {
 	flags := flag.NewFlagSet("backup", flag.ExitOnError)
-	flags.IntVar(&cfg.procs, "procs", 200_000, "members beside the 1 GiB of environments")
+	flags.IntVar(&cfg.mib, "mib", 1024, "size of the environments in MiB, at most 1024")
+	flags.IntVar(&cfg.procs, "procs", 200_000, "members beside the environments")
+	flags.IntVar(&cfg.rounds, "rounds", 1, "number of rounds; the comparison with etcd is their median")
+	flags.StringVar(&cfg.binary, "binary", muster, "the binary of the servers and the commands")
 	flags.StringVar(&cfg.store, "log-store", "boltdb", "log store of the servers")
 	return flags
 }
 
+// run measures Muster and etcd in turn. etcd stores as many bytes as Muster's state file has.
 func (cfg *backupConfig) run(ctx context.Context) error {
-	return cluster.Run(ctx, muster, time.Hour, func(ctx context.Context, c *cluster.Cluster) error {
+	if cfg.rounds < 1 {
+		return fmt.Errorf("-rounds %d: give at least 1", cfg.rounds)
+	}
+	ours, theirs := make([]rig.Backup, cfg.rounds), make([]rig.Backup, cfg.rounds)
+	for i := range cfg.rounds {
+		result, fileBytes, err := cfg.measure(ctx)
+		if err != nil {
+			return err
+		}
+		ours[i] = result
+		if err := runJSON(ctx, &theirs[i], etcd, "-bytes", fmt.Sprint(fileBytes), "backup"); err != nil {
+			return err
+		}
+	}
+	rows := [][]string{{"FIGURE", "MUSTER", "ETCD", "RATIO"}}
+	compare := func(name string, figure func(rig.Backup) float64) {
+		ratio := medianRatio(ours, theirs, figure)
+		rows = append(rows, []string{name, rig.Number(median(ours, figure)), rig.Number(median(theirs, figure)), rig.Number(ratio)})
+	}
+	compare("save, s", func(b rig.Backup) float64 { return b.SaveSeconds })
+	compare("restore into a new cluster, s", func(b rig.Backup) float64 { return b.RestoreSeconds })
+	compare("memory of a server with files, MiB", func(b rig.Backup) float64 { return b.ServerMiB })
+	fmt.Println()
+	rig.Table(os.Stdout, rows)
+	return nil
+}
+
+// measure runs one round on three new servers.
+func (cfg *backupConfig) measure(ctx context.Context) (result rig.Backup, fileBytes int64, err error) {
+	err = cluster.Run(ctx, cfg.binary, time.Hour, func(ctx context.Context, c *cluster.Cluster) error {
 		small, err := cfg.smallState(c.Root().Keys.Current().Fingerprint())
 		if err != nil {
 			return err
@@ -44,18 +82,26 @@ func (cfg *backupConfig) run(ctx context.Context) error {
 		if err := writeInflated(file, small); err != nil {
 			return err
 		}
-		c.Flags = []string{"--log-store", cfg.store, "--await-restore"}
+		info, err := os.Stat(file)
+		if err != nil {
+			return err
+		}
+		fileBytes = info.Size()
+		fmt.Printf("The state file has %d MiB.\n", fileBytes>>20)
+		c.Flags = append([]string{"--log-store", cfg.store, "--await-restore"}, cfg.serverFlags...)
 		if err := c.Start(ctx); err != nil {
 			return err
 		}
-		return measureBackup(ctx, c, file)
+		result, err = measureBackup(ctx, c, file)
+		return err
 	})
+	return result, fileBytes, err
 }
 
 // smallState returns a state file with the members and the queued jobs, whose environments have one
 // byte each. Submitting them at full size would take longer than all measurements.
 func (cfg *backupConfig) smallState(fingerprint string) ([]byte, error) {
-	const jobs = (1 << 30) / fsm.MaxEnvironment
+	jobs := cfg.mib << 20 / fsm.MaxEnvironment
 	settings := fsm.DefaultSettings()
 	t := settings.Timeouts // The members never report.
 	t.LeaseNs, t.DeliveryNs, t.StartNs = int64(time.Hour), int64(time.Hour), int64(time.Hour)
@@ -111,9 +157,10 @@ func writeInflated(path string, small []byte) error {
 
 // measureBackup restores a file into a new cluster. It then saves the state, restores it into the
 // same cluster, and recovers it from one server.
-func measureBackup(ctx context.Context, c *cluster.Cluster, file string) error {
-	command := func(name string, args ...string) func(context.Context) error {
-		return func(ctx context.Context) error { return measureCommand(ctx, c, name, args) }
+func measureBackup(ctx context.Context, c *cluster.Cluster, file string) (rig.Backup, error) {
+	var restore, save commandCost
+	command := func(cost *commandCost, name string, args ...string) func(context.Context) error {
+		return func(ctx context.Context) error { return cost.measure(ctx, c, name, args) }
 	}
 	crash := func(context.Context) (err error) {
 		for _, s := range c.Servers {
@@ -122,25 +169,43 @@ func measureBackup(ctx context.Context, c *cluster.Cluster, file string) error {
 		return err
 	}
 	for _, step := range []func(context.Context) error{
-		command("restore, new cluster", "state", "restore", file, "--yes"),
+		command(&restore, "restore, new cluster", "state", "restore", file, "--yes"),
 		c.AwaitHealthy,
-		command("save", "state", "save", file),
-		command("verify", "state", "verify", file),
-		command("plan", "state", "restore", file, "--plan"),
-		command("restore, same cluster", "state", "restore", file, "--yes"),
+		command(&save, "save", "state", "save", file),
+		command(new(commandCost), "verify", "state", "verify", file),
+		command(new(commandCost), "plan", "state", "restore", file, "--plan"),
+		command(new(commandCost), "restore, same cluster", "state", "restore", file, "--yes"),
 		c.AwaitHealthy, crash,
-		command("recover", "server", "recover", "--data-dir", c.Servers[0].Dir),
+		command(new(commandCost), "recover", "server", "recover", "--data-dir", c.Servers[0].Dir),
 	} {
 		if err := step(ctx); err != nil {
-			return err
+			return rig.Backup{}, err
 		}
 	}
-	return nil
+	return rig.Backup{SaveSeconds: save.seconds, RestoreSeconds: restore.seconds, ServerMiB: restore.server.withFiles}, nil
 }
 
-// measureCommand prints a command's duration and peak resident memory, and the peak of any one
-// server meanwhile. The peaks omit mapped files, such as the log, which the kernel can reclaim.
-func measureCommand(ctx context.Context, c *cluster.Cluster, name string, args []string) error {
+// commandCost is a command's duration and peak memory, and the peak of any one server meanwhile.
+type commandCost struct {
+	seconds         float64
+	command, server peakMemory
+}
+
+// peakMemory is the highest resident memory among samples, in MiB. Mapped files, such as the log,
+// count separately, since the kernel can reclaim their pages.
+type peakMemory struct{ anonymous, withFiles float64 }
+
+func (p *peakMemory) sample(pid int) {
+	p.anonymous = max(p.anonymous, rig.MemoryMiB(pid, "RssAnon"))
+	p.withFiles = max(p.withFiles, rig.MemoryMiB(pid, "VmRSS"))
+}
+
+func (p peakMemory) String() string {
+	return fmt.Sprintf("%5.0f MiB (%5.0f with files)", p.anonymous, p.withFiles)
+}
+
+// measure runs a command, and prints its cost.
+func (cost *commandCost) measure(ctx context.Context, c *cluster.Cluster, name string, args []string) error {
 	cmd := exec.CommandContext(ctx, c.Muster, append(args, "--servers", strings.Join(c.Addresses, ","))...)
 	var out strings.Builder
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), c.Env...), &out, os.Stderr
@@ -150,30 +215,21 @@ func measureCommand(ctx context.Context, c *cluster.Cluster, name string, args [
 		return err
 	}
 	go func() { ended <- cmd.Wait() }()
-	var commandKiB, serverKiB int64
 	for {
 		select {
 		case <-time.After(50 * time.Millisecond):
-			commandKiB = max(commandKiB, anonymousKiB(cmd.Process.Pid))
+			cost.command.sample(cmd.Process.Pid)
 			for _, s := range c.Servers {
-				serverKiB = max(serverKiB, anonymousKiB(s.Process.PID()))
+				cost.server.sample(s.Process.PID())
 			}
 		case err := <-ended:
 			if err != nil {
 				return fmt.Errorf("%s: %w: %.1000s", name, err, &out)
 			}
+			cost.seconds = time.Since(began).Seconds()
 			firstLine, _, _ := strings.Cut(out.String(), "\n")
-			fmt.Printf("%-22s %6s s, command %5d MiB, server %5d MiB: %s\n", name, rig.Number(time.Since(began).Seconds()),
-				commandKiB>>10, serverKiB>>10, firstLine)
+			fmt.Printf("%-22s %6s s, command %v, server %v: %s\n", name, rig.Number(cost.seconds), cost.command, cost.server, firstLine)
 			return nil
 		}
 	}
-}
-
-// anonymousKiB returns the resident memory of a process without mapped files; 0 if it has ended.
-func anonymousKiB(pid int) (kib int64) {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := strings.Cut(string(status), "RssAnon:")
-	_, _ = fmt.Sscan(rest, &kib)
-	return kib
 }

@@ -99,6 +99,18 @@ func TestFleet_CountsTheDead(t *testing.T) {
 	})
 }
 
+func TestBackup_MeasuresEachCommand(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	cfg := &backupConfig{mib: 2, procs: 10, store: "boltdb", binary: process.Binary(t)}
+	cfg.serverFlags = []string{"--election-timeout", "3s"} // An election ends a restore.
+	result, fileBytes, err := cfg.measure(t.Context())
+	require.NoError(t, err)
+	require.Greater(t, fileBytes, int64(1<<20))
+	require.Positive(t, result.SaveSeconds)
+	require.Positive(t, result.RestoreSeconds)
+}
+
 func TestOverload_EachFloodMakesValidCalls(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()

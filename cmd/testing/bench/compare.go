@@ -159,7 +159,7 @@ func median[T any](values []T, figure func(T) float64) float64 {
 }
 
 // medianRatio returns the median of a figure's ratios in the same round.
-func medianRatio(a, b []load.Result, figure func(load.Result) float64) float64 {
+func medianRatio[T any](a, b []T, figure func(T) float64) float64 {
 	var ratios []float64
 	for i := range a {
 		ratios = append(ratios, figure(a[i])/figure(b[i]))

@@ -225,7 +225,7 @@ func peakOfPuller(ctx context.Context, agent int) (peak float64) {
 		if puller == 0 {
 			puller = findPuller(agent)
 		}
-		peak = max(peak, memoryOf(puller, "VmHWM"))
+		peak = max(peak, rig.MemoryMiB(puller, "VmHWM"))
 	}
 	return peak
 }

@@ -113,11 +113,11 @@ func (cfg *uploadConfig) measureLarge(ctx context.Context, c *cluster.Cluster, m
 	var memory [][]string
 	var before []float64
 	for _, pid := range pids {
-		before = append(before, memoryOf(pid, "VmRSS"))
+		before = append(before, rig.MemoryMiB(pid, "VmRSS"))
 	}
 	idle.End = time.Now()
 	took, err := submitUpload(ctx, c, dir, func(pid int) {
-		memory = [][]string{{"PROCESS", "BEFORE", "PEAK"}, {"", "MiB", "MiB"}, {"submit", "", rig.Number(memoryOf(pid, "VmHWM"))}}
+		memory = [][]string{{"PROCESS", "BEFORE", "PEAK"}, {"", "MiB", "MiB"}, {"submit", "", rig.Number(rig.MemoryMiB(pid, "VmHWM"))}}
 	})
 	if err := cmp.Or(err, writes.Flow(ctx, time.Now().Add(syncedWithin))); err != nil {
 		return err
@@ -130,7 +130,7 @@ func (cfg *uploadConfig) measureLarge(ctx context.Context, c *cluster.Cluster, m
 		return err
 	}
 	for i, pid := range pids {
-		memory = append(memory, []string{names[i], rig.Number(before[i]), rig.Number(memoryOf(pid, "VmHWM"))})
+		memory = append(memory, []string{names[i], rig.Number(before[i]), rig.Number(rig.MemoryMiB(pid, "VmHWM"))})
 	}
 	during, without := latencies(writes, load.Span{Start: idle.End, End: idle.End.Add(took)}), latencies(writes, idle)
 	fmt.Printf("\n%d MiB: the first line after %v. A cp and sync of each of its %d copies took %v: the ratio is %.2f.\n\n",
@@ -190,13 +190,4 @@ func submitUpload(ctx context.Context, c *cluster.Cluster, dir string, atLine fu
 		return 0, fmt.Errorf("submit: %w: %s", err, &errs)
 	}
 	return took, nil
-}
-
-// memoryOf returns a field of the status of a process, in MiB; 0 if it is unknown.
-func memoryOf(pid int, field string) float64 {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := strings.Cut(string(status), field+":")
-	var kib float64
-	_, _ = fmt.Sscan(rest, &kib)
-	return kib / 1024
 }

@@ -281,7 +281,7 @@ func (w *ways) measureStreams(ctx context.Context, m *members.Client) error {
 		}
 		rows = append(rows, []string{
 			fmt.Sprint(int64(streams)-ended.Load(), " of ", streams), rig.Number(rate), rig.Number(took.P50), rig.Number(took.P99),
-			rig.Number(memoryOf(leader.Process.PID(), "VmHWM")), fmt.Sprint(expiries),
+			rig.Number(rig.MemoryMiB(leader.Process.PID(), "VmHWM")), fmt.Sprint(expiries),
 		})
 	}
 	rig.Table(os.Stdout, rows)

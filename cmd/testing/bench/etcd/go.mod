@@ -5,11 +5,11 @@ go 1.26.0
 require (
 	go.etcd.io/etcd/api/v3 v3.7.3
 	go.etcd.io/etcd/client/v3 v3.7.3
+	go.etcd.io/etcd/etcdutl/v3 v3.7.3
 	go.etcd.io/etcd/server/v3 v3.7.3
+	golang.org/x/sync v0.25.0
 	muster v0.0.0
 )
-
-require golang.org/x/sync v0.25.0 // indirect
 
 replace muster => ../../../..
 

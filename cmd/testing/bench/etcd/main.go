@@ -4,6 +4,7 @@
 //	etcd -callers 256 -duration 5s grant
 //	etcd -trials 15 failover
 //	etcd overload
+//	etcd -bytes 100000000 backup
 //
 // The output is JSON.
 package main
@@ -36,6 +37,7 @@ func main() {
 	callers := flag.Int("callers", 256, "number of concurrent callers")
 	duration := flag.Duration("duration", 5*time.Second, "duration of a load")
 	trials := flag.Int("trials", 15, "number of leaders that the failover benchmark kills")
+	bytes := flag.Int("bytes", 1<<30, "size of the values that the backup benchmark stores")
 	flag.Parse()
 	if flag.Arg(0) == "node" {
 		rig.Main("etcd node", func(ctx context.Context) error { return runNode(ctx, flag.Args()[1:]) })
@@ -56,6 +58,8 @@ func main() {
 			switch flag.Arg(0) {
 			case "failover":
 				result, err = c.failover(ctx, *trials)
+			case "backup":
+				result, err = c.backup(ctx, *bytes)
 			case "overload":
 				result, err = c.overload(ctx, *duration)
 			default:
@@ -73,7 +77,7 @@ func main() {
 func (c *cluster) load(ctx context.Context, name string, number int, duration time.Duration) (load.Result, error) {
 	prepare, ok := loads[name]
 	if !ok {
-		return load.Result{}, fmt.Errorf("unknown load %q: give failover, overload or one of %v", name, slices.Sorted(maps.Keys(loads)))
+		return load.Result{}, fmt.Errorf("unknown load %q: give backup, failover, overload or one of %v", name, slices.Sorted(maps.Keys(loads)))
 	}
 	leader, err := c.awaitLeader(ctx)
 	if err != nil {
