@@ -29,8 +29,8 @@ const (
 	maxPercent = 300 // the highest GOGC
 
 	// A heap that is cheap to collect may grow by the largest of these.
-	garbagePerScanned = 8 // bytes of garbage for each byte that a collection scans
-	minCheapGarbage   = 64 << 20
+	garbagePerScanned = 8        // bytes of garbage for each byte that a collection scans
+	minCheapGarbage   = 64 << 20 // or the allowance, if that is less
 	minCheapPercent   = 10
 
 	// Go also collects after two minutes without a collection. That was a sixth of the processor time
@@ -45,7 +45,8 @@ func garbagePercent(live, scanned, maxGarbage uint64) int {
 		return maxPercent
 	}
 	bySize := max(minPercent, min(maxPercent, maxGarbage*100/live))
-	byCost := max(minCheapPercent, max(minCheapGarbage, garbagePerScanned*scanned)*100/live)
+	cheapGarbage := max(garbagePerScanned*scanned, min(minCheapGarbage, maxGarbage))
+	byCost := max(minCheapPercent, cheapGarbage*100/live)
 	return int(min(bySize, byCost))
 }
 

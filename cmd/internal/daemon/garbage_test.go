@@ -14,7 +14,7 @@ func TestGarbagePercent(t *testing.T) {
 	} {
 		require.Equal(t, percent, garbagePercent(live, live/2, ServerGarbage), "%d MiB", live>>20)
 	}
-	require.Equal(t, 100, garbagePercent(40<<20, 1<<20, AgentGarbage))
+	require.Equal(t, 100, garbagePercent(40<<20, 20<<20, AgentGarbage))
 }
 
 // A heap that has few pointers, such as one of stored environments, may grow less.
@@ -25,6 +25,7 @@ func TestGarbagePercent_CheapHeap(t *testing.T) {
 	}{{16, 1, 300}, {200, 5, 32}, {1024, 20, 15}, {1024, 128, 100}, {8192, 20, 10}} {
 		require.Equal(t, c.percent, garbagePercent(c.liveMiB<<20, c.scannedMiB<<20, ServerGarbage), "%+v", c)
 	}
+	require.Equal(t, 16, garbagePercent(200<<20, 1<<20, RecoveryGarbage))
 }
 
 var garbage []byte
