@@ -99,6 +99,25 @@ func (k boltKey) entry() (*raft.Log, error) {
 	return l, codec.NewDecoderBytes(k.value, msgpack).Decode(l)
 }
 
+// verifiedEntry is entry for one that must match its checksum, and have that index.
+func (k boltKey) verifiedEntry(index uint64) (*raft.Log, error) {
+	l, err := k.entry()
+	return l, cmp.Or(err, checkEntry(index, l))
+}
+
+// verifyBoltFile is readBoltFile with a check of each entry.
+func verifyBoltFile(path string) (content, error) {
+	var later uint64 // The walk goes backward.
+	return readBoltFile(path, func(index uint64, k boltKey) error {
+		_, err := k.verifiedEntry(index)
+		if err == nil && later > index+1 {
+			err = errors.New("the next entry is missing")
+		}
+		later = index
+		return err
+	})
+}
+
 // locateInBolt returns the offset of a log entry, or that of a damaged page after it.
 func locateInBolt(path string, wanted uint64) int64 {
 	_, err := readBoltFile(path, func(index uint64, _ boltKey) error {

@@ -20,8 +20,8 @@ func (s *Store) Identity() Identity {
 // Adopt stores the id of the cluster that the node belongs to from now on. It fails with
 // ErrOtherCluster if the node belongs to another one.
 func (s *Store) Adopt(clusterID string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.saving.Lock()
+	defer s.saving.Unlock()
 	if s.identity.ClusterID == clusterID {
 		return nil
 	}
@@ -31,8 +31,8 @@ func (s *Store) Adopt(clusterID string) error {
 // PrepareBootstrap is Adopt for the node that creates the cluster. It also stores the server ids of
 // the first configuration, for Bootstrap.
 func (s *Store) PrepareBootstrap(clusterID string, servers []string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.saving.Lock()
+	defer s.saving.Unlock()
 	return s.enter(clusterID, servers)
 }
 
@@ -73,19 +73,22 @@ func (s *Store) writeConfiguration(servers []string) error {
 }
 
 func (s *Store) changeIdentity(change func(*Identity)) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.saving.Lock()
+	defer s.saving.Unlock()
 	next := s.identity
 	change(&next)
 	return s.replaceIdentity(next)
 }
 
+// replaceIdentity is called with saving held.
 func (s *Store) replaceIdentity(next Identity) error {
 	if s.dir != "" {
 		if err := next.save(s.dir); err != nil {
 			return err
 		}
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.identity = next
 	return nil
 }

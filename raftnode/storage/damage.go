@@ -49,6 +49,11 @@ func isDamage(err error) bool {
 	return ok
 }
 
+func isDispensable(err error) bool {
+	damage, ok := errors.AsType[*Damage](err)
+	return ok && damage.dispensable
+}
+
 // Finding describes the damage without a remedy.
 func (d *Damage) Finding() string {
 	if d.Offset < 0 {

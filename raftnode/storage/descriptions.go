@@ -70,14 +70,19 @@ func readSnapshots(dir string) []raft.SnapshotMeta {
 	return names
 }
 
-// describeSnapshots returns the descriptions that are sound, newest first.
-func describeSnapshots(dir string) (sound []raft.SnapshotMeta) {
-	for _, name := range readSnapshots(dir) {
-		if d, err := readDescription(dir, name); err == nil {
+// describeSnapshots returns the descriptions that are sound, newest first. That must include the
+// newest snapshot, since the log may lack what it has.
+func describeSnapshots(dir string) (sound []raft.SnapshotMeta, err error) {
+	names, err := snapshotNames(dir)
+	for i, name := range names {
+		d, readErr := readDescription(dir, name)
+		if readErr == nil {
 			sound = append(sound, d.SnapshotMeta)
+		} else if i == 0 {
+			return nil, readErr
 		}
 	}
-	return sound
+	return sound, err
 }
 
 // addChecksum protects the sound description of an older release from now on.

@@ -3,6 +3,7 @@
 // disk hangs or refuses writes stops leading and voting.
 //
 //	node.json    the identity, with a doubt or a repair; node.bak is a copy    identity.go
+//	             and the servers that may have a vote                          electorate.go
 //	raft.db      term and vote and, with the store boltdb, the log             bolt.go, ballot.go
 //	wal/         the log with the store wal                                    wal.go
 //	log-end      how far log, term and vote have got                           logend.go
@@ -11,6 +12,7 @@
 // No file is trusted without a check. These files describe what happens after damage:
 //
 //	inspect.go   a start finds the files sound, in doubt, or damaged
+//	covered.go   it drops damaged entries that a snapshot covers
 //	doubt.go     a node that may have lost its last write restricts its votes
 //	scrub.go     a running node rereads its files
 //	rewrite.go   it replaces damaged files from its memory

@@ -3,6 +3,7 @@ package storage
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"syscall"
 )
 
@@ -11,7 +12,7 @@ import (
 //
 //   - It does not vote in its stored term again, since the lost write may have been a vote.
 //   - It does not vote at all until it has a bound: a position that covers whatever it has lost.
-//     Package raftnode finds one by asking the other voters.
+//     Package raftnode finds one by asking the other servers.
 //   - With a bound, it votes only for a log that reaches the bound.
 //   - It does not stand for election.
 //
@@ -34,6 +35,31 @@ type Doubt struct {
 	Cause string `json:"cause"`
 	// Bound is nil until it is known.
 	Bound *Position `json:"bound,omitempty"`
+	// Holder is a node whose log reached the bound, and HolderHasVote whether that log lets it stand.
+	Holder        string `json:"holder,omitempty"`
+	HolderHasVote bool   `json:"holder_has_vote,omitempty"`
+	// Known is never nil in an open store.
+	Known *KnownNodes `json:"known,omitempty"`
+}
+
+// KnownNodes are those that a node in doubt asks. They only become more during a doubt, whereas
+// the file of addresses follows the log.
+type KnownNodes struct {
+	Addresses map[string]string `json:"addresses"` // by node name
+	// MayLackMore is set if no record of the log's end has limited the loss to one write.
+	MayLackMore bool `json:"may_lack_more,omitempty"`
+}
+
+// Knowing returns a copy of the doubt with further nodes.
+func (d *Doubt) Knowing(addresses map[string]string) *Doubt {
+	next := *d
+	next.Known = &KnownNodes{Addresses: map[string]string{}}
+	if d.Known != nil {
+		maps.Copy(next.Known.Addresses, d.Known.Addresses)
+		next.Known.MayLackMore = d.Known.MayLackMore
+	}
+	maps.Copy(next.Known.Addresses, addresses)
+	return &next
 }
 
 // Allows reports whether a log that ends at last has all that the node may have lost. A nil Doubt

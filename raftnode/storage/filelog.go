@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"sync"
 
@@ -42,18 +41,14 @@ type fileLog struct {
 var errClosed = errors.New("the log is closed")
 
 // openFileLog opens the stores of an inspected directory, and reads each entry. Raft would panic at
-// a damaged one.
-func openFileLog(in *inspection, kind LogKind) (_ *fileLog, err error) {
-	f := &fileLog{dir: in.dir, first: in.log.first, last: in.log.last, values: map[string][]byte{}}
-	maps.Copy(f.values, in.bolt.values)
-	if cluster, isStored := in.log.values[string(clusterKey)]; isStored {
-		f.values[string(clusterKey)] = cluster
-	}
+// a damaged one. It also returns the entries that change the members.
+func openFileLog(in *inspection, kind LogKind) (_ *fileLog, configurations []*raft.Log, err error) {
+	f := &fileLog{dir: in.dir, first: in.log.first, last: in.log.last, values: in.values()}
 	if f.end, err = in.accept(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if f.bolt, err = openBoltDB(in.boltPath(), false); err != nil {
-		return nil, errors.Join(err, f.end.file.Close())
+		return nil, nil, errors.Join(err, f.end.file.Close())
 	}
 	if kind == WAL {
 		f.wal, err = openWAL(filepath.Join(f.dir, walDir))
@@ -62,14 +57,17 @@ func openFileLog(in *inspection, kind LogKind) (_ *fileLog, err error) {
 		entry := &raft.Log{}
 		err = f.entries().GetLog(i, entry)
 		f.remember(entry)
+		if isConfiguration(entry) {
+			configurations = append(configurations, entry)
+		}
 	}
 	if err == nil {
 		err = f.end.raise(in.reach())
 	}
 	if err != nil {
-		return nil, errors.Join(err, f.Close())
+		return nil, nil, errors.Join(err, f.Close())
 	}
-	return f, nil
+	return f, configurations, nil
 }
 
 // entries returns the store that has the log and the cluster id.

@@ -168,3 +168,18 @@ func exists(path string) (bool, error) {
 	}
 	return err == nil, err
 }
+
+// matchingNames returns the sorted names in a directory that match a pattern. Unlike a glob, it
+// reports a directory that cannot be read. A missing one is empty.
+func matchingNames(dir, pattern string) (names []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		if matches, _ := filepath.Match(pattern, e.Name()); matches { // fails only for a malformed pattern
+			names = append(names, e.Name())
+		}
+	}
+	return names, err
+}

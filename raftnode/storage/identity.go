@@ -47,6 +47,8 @@ type Identity struct {
 	Doubt *Doubt `json:"doubt,omitempty"`
 	// Repair is zero if there was none.
 	Repair Repair `json:"repair,omitzero"`
+	// Electorate is never changed in place, either.
+	Electorate Electorate `json:"electorate,omitzero"`
 }
 
 // Security has the fields of musterv1.Security that a node needs before it has read its log.
@@ -62,8 +64,8 @@ func (id Identity) IsSecured() bool { return id.ClusterID != "" && id.Security.S
 
 // SetSecurity stores the Security of the node, if it has changed.
 func (s *Store) SetSecurity(security Security) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.saving.Lock()
+	defer s.saving.Unlock()
 	next := s.identity
 	if next.Security == security {
 		return nil
@@ -74,8 +76,8 @@ func (s *Store) SetSecurity(security Security) error {
 
 // SetRules stores the version of the rules, if it has grown.
 func (s *Store) SetRules(version uint32) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.saving.Lock()
+	defer s.saving.Unlock()
 	next := s.identity
 	if version <= max(next.Rules, 1) {
 		return nil

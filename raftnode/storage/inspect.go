@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"syscall"
 
@@ -16,7 +17,8 @@ import (
 //	sound      also after a killed process, unless that was creating or writing a segment
 //	in doubt   the last write is torn. A power cut does that to a write that nobody has relied on,
 //	           and a bad disk to one that was acknowledged. See doubt.go.
-//	damaged    anything else. The node does not start. See repair.go.
+//	damaged    anything else. The node does not start, unless a snapshot covers the damaged entries.
+//	           See repair.go and covered.go.
 //
 // For example, the record says that the last write took the log from 40 to 42. A log that ends at
 // 40 is in doubt if it has a torn write, and else damaged. One that ends at 39 is always damaged.
@@ -31,6 +33,13 @@ type inspection struct {
 	ballot    ballot
 	snapshots []raft.SnapshotMeta // by their names
 	recorded  logEnd
+	addresses map[string]string
+
+	// covered is damage that a snapshot covers. If it is set, the log has only the entries from
+	// keptFrom on, which are in kept.
+	covered  *Damage
+	keptFrom uint64
+	kept     []*raft.Log
 }
 
 // inspect checks a data directory, and changes nothing. An empty kind accepts either log store.
@@ -40,39 +49,99 @@ func inspect(dir string, id Identity, kind LogKind) (*inspection, error) {
 		return nil, err
 	}
 	defer unlock()
-	in := &inspection{dir: dir, identity: id}
-	if err := in.read(kind); err != nil {
+	in, err := readDirectory(dir, id, kind)
+	if err != nil {
 		return nil, err
 	}
-	return in, cmp.Or(in.checkCluster(), in.checkEnd(), in.checkSnapshot())
+	if in.ballot.term > 0 && !in.ballot.hasChecksum { // The first check has skipped what it could not read.
+		if _, err := CheckRelease(dir); err != nil {
+			return nil, err
+		}
+	}
+	if in.addresses, err = readAddresses(dir); err != nil {
+		return nil, err
+	}
+	return in, in.check()
+}
+
+// readDirectory reads the files. It leaves out damaged entries if a snapshot covers them.
+func readDirectory(dir string, id Identity, kind LogKind) (*inspection, error) {
+	in := &inspection{dir: dir, identity: id}
+	err := in.read(kind)
+	if damage, ok := errors.AsType[*Damage](err); ok && in.hasEntriesIn(damage.Path) {
+		if rest := in.readUncovered(kind, damage); rest != nil {
+			return rest, nil
+		}
+	}
+	return in, err
+}
+
+func (in *inspection) hasEntriesIn(path string) bool {
+	if in.inWAL {
+		return filepath.Ext(path) == segmentSuffix
+	}
+	return path == in.boltPath()
+}
+
+func (in *inspection) check() error {
+	return cmp.Or(in.checkCluster(), in.checkEnd(), in.checkSnapshot())
 }
 
 func (in *inspection) boltPath() string { return filepath.Join(in.dir, boltFile) }
 
 func (in *inspection) read(kind LogKind) (err error) {
-	if in.bolt, err = readBoltFile(in.boltPath(), nil); err != nil {
-		return err
-	}
-	if in.ballot, err = readBallot(in.bolt.values); err != nil {
-		return newDamage(in.boltPath(), err)
-	}
-	if in.ballot.hasChecksum {
-		in.recorded = readLogEnd(in.dir)
-	}
 	if in.snapshots, err = snapshotNames(in.dir); err != nil {
 		return err
 	}
 	if in.inWAL, err = exists(filepath.Join(in.dir, walDir)); err != nil {
 		return err
 	}
+	if in.bolt, err = in.readBolt(); err != nil {
+		return err
+	}
+	if in.ballot, err = readBallot(in.bolt.values); err != nil {
+		return newDamage(in.boltPath(), err)
+	}
+	if in.ballot.hasChecksum {
+		if in.recorded, err = readLogEnd(in.dir); err != nil {
+			return err
+		}
+	}
 	if err := checkLogKind(in.dir, kind, in.bolt.last > 0, in.inWAL); err != nil {
 		return err
 	}
 	in.log = in.bolt
 	if in.inWAL || kind == WAL { // After a migration, raft.db alone would pass for an empty log.
-		in.log, err = readWAL(filepath.Join(in.dir, walDir))
+		in.log, err = in.readWAL()
 	}
 	return err
+}
+
+func (in *inspection) readBolt() (content, error) {
+	switch {
+	case in.inWAL: // Any entries are left over from a migration.
+		return readBoltFile(in.boltPath(), nil)
+	case in.covered != nil:
+		return in.keepFromBolt()
+	}
+	return verifyBoltFile(in.boltPath())
+}
+
+func (in *inspection) readWAL() (content, error) {
+	if in.covered != nil {
+		return in.keepFromWAL()
+	}
+	return readWAL(filepath.Join(in.dir, walDir))
+}
+
+// values returns the term, the vote and the cluster id, as they are stored.
+func (in *inspection) values() map[string][]byte {
+	values := map[string][]byte{}
+	maps.Copy(values, in.bolt.values)
+	if cluster, isStored := in.log.values[string(clusterKey)]; isStored {
+		values[string(clusterKey)] = cluster
+	}
+	return values
 }
 
 // snapshotIndex returns where a snapshot ends, counted from the newest; 0 if there are fewer.
@@ -147,11 +216,34 @@ func (in *inspection) torn() string {
 	return torn.Finding()
 }
 
+// doubt returns the doubt with which the node starts, or nil. A further torn write voids the bound,
+// since the node may have acknowledged entries beyond it.
+func (in *inspection) doubt() *Doubt {
+	stored, cause := in.identity.Doubt, in.torn()
+	switch {
+	case cause == "" && stored == nil:
+		return nil
+	case cause == "" && stored.Known != nil:
+		return stored
+	case cause == "": // It is from v1.5.0.
+		return stored.Knowing(in.addresses)
+	}
+	next := &Doubt{Cause: cause}
+	if stored != nil {
+		next.Known = stored.Known
+	}
+	next = next.Knowing(in.addresses)
+	if hasRecord := in.recorded.Index > 0; !hasRecord {
+		next.Known.MayLackMore = true
+	}
+	return next
+}
+
 // accept must precede the opening of a log store. It stores a doubt, and then lowers the record to
 // what is left. It raises nothing, since the files may not be synced yet.
 func (in *inspection) accept() (*endRecord, error) {
-	if cause := in.torn(); cause != "" {
-		in.identity.Doubt = &Doubt{Cause: cause}
+	if doubt := in.doubt(); doubt != in.identity.Doubt {
+		in.identity.Doubt = doubt
 		if err := in.identity.save(in.dir); err != nil {
 			return nil, err
 		}

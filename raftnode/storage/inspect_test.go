@@ -136,10 +136,10 @@ func TestOpen_IgnoresAStaleOrTornRecord(t *testing.T) {
 		dir := usedDir(t, kind)
 		overwrite(t, filepath.Join(dir, logEndFile), 0, []byte("torn"))
 		requireEnd(t, dir, kind, 200, false)
-		require.EqualValues(t, 200, readLogEnd(dir).Index)
+		require.EqualValues(t, 200, recordedEnd(t, dir))
 		runOldRelease(t, dir, kind)
 		requireEnd(t, dir, kind, 190, false)
-		require.EqualValues(t, 190, readLogEnd(dir).Index)
+		require.EqualValues(t, 190, recordedEnd(t, dir))
 	}
 }
 
@@ -239,4 +239,10 @@ func TestCheckSnapshot_ReadsLargeBlocksDespiteADamagedSize(t *testing.T) {
 	})
 	require.ErrorAs(t, err, new(*Damage))
 	require.Less(t, reads, 20)
+}
+
+func recordedEnd(t *testing.T, dir string) uint64 {
+	end, err := readLogEnd(dir)
+	require.NoError(t, err)
+	return end.Index
 }

@@ -28,6 +28,8 @@ const deleteChunk = 2048
 type logStore struct {
 	raft.LogStore
 	fence *Fence // nil before the node starts
+	// before is a part of each write of entries, and comes first.
+	before func([]*raft.Log) error
 	// emptied is called after the whole log was deleted, with its former bounds.
 	emptied func(first, last uint64)
 	// stored is called with the duration of each write of entries.
@@ -45,7 +47,14 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		return err
 	}
 	const what = "a write to the log"
-	write := func() error { return s.LogStore.StoreLogs(logs) }
+	write := func() error {
+		if s.before != nil {
+			if err := s.before(logs); err != nil {
+				return err
+			}
+		}
+		return s.LogStore.StoreLogs(logs)
+	}
 	began := time.Now()
 	err := s.fence.watch(what, write)
 	if err != nil && s.mustSucceed(logs) {
@@ -78,7 +87,7 @@ func (s *logStore) closeGap(next []*raft.Log) error {
 func (s *logStore) mustSucceed(logs []*raft.Log) bool {
 	last, _ := s.LastIndex()
 	isVisible := len(logs) > 0 && last >= logs[0].Index
-	hasConfiguration := slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type == raft.LogConfiguration })
+	hasConfiguration := slices.ContainsFunc(logs, isConfiguration)
 	return s.truncated.Load() || hasConfiguration || isVisible
 }
 

@@ -17,7 +17,8 @@ import (
 //     So it is exact after a killed process, and may be seconds old after a power cut.
 //   - It is lowered with a sync, before the log is truncated.
 //
-// A record that is missing or torn proves nothing, and is written anew.
+// A record that is missing or torn proves nothing, and is written anew. One that cannot be read may
+// be intact, so that is damage.
 
 const logEndFile = "log-end"
 
@@ -31,13 +32,17 @@ type logEnd struct {
 }
 
 // readLogEnd returns zeros without a valid record.
-func readLogEnd(dir string) (end logEnd) {
-	b, _ := os.ReadFile(filepath.Join(dir, logEndFile))
+func readLogEnd(dir string) (end logEnd, err error) {
+	path := filepath.Join(dir, logEndFile)
+	b, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return end, asDamage(path, err)
+	}
 	record, matches := cutChecksum(b[:min(len(b), binary.Size(end)+checksumBytes)])
 	if matches {
 		_, _ = binary.Decode(record, binary.BigEndian, &end) // A short record leaves zeros.
 	}
-	return end
+	return end, nil
 }
 
 // checkBallot returns an error if the term or the vote has gone back.

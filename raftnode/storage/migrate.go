@@ -63,6 +63,9 @@ func openInspected(dir string) (*boltDB, error) {
 	if err != nil {
 		return nil, err
 	}
+	if in.covered != nil {
+		return nil, fmt.Errorf("cannot read %s; a snapshot covers that, so start the server once, and stop it again", in.covered.Finding())
+	}
 	if in.torn() != "" {
 		end, err := in.accept()
 		if err != nil {

@@ -55,26 +55,34 @@ func Recover(dir string, state Replayer, uncommitted bool) (Recovery, error) {
 	if inWAL {
 		recoverLog = recoverWAL
 	}
-	r, err := recoverLog(dir, state, uncommitted)
+	id, _, identityErr := Describe(dir)
+	in, readErr := readDirectory(dir, id, "")
+	var r Recovery
+	if in.covered != nil {
+		r, err = replay(dir, in.keptLog(), state, uncommitted)
+	} else {
+		r, err = recoverLog(dir, state, uncommitted)
+	}
 	if err == nil {
-		r.Warning = describeLoss(dir)
+		r.Warning = in.describeLoss(readErr, identityErr)
 	}
 	return r, err
 }
 
 // describeLoss returns the Warning of a Recovery, which is the last resort and takes what is left.
-func describeLoss(dir string) string {
-	id, _, _ := Describe(dir)
-	in := &inspection{dir: dir, identity: id}
-	err := in.read("")
+func (in *inspection) describeLoss(readErr, identityErr error) string {
+	err := readErr
 	if err == nil {
-		err = cmp.Or(in.checkEnd(), in.checkCluster())
+		err = cmp.Or(in.checkEnd(), in.checkCluster(), identityErr)
 	}
 	if damage, ok := errors.AsType[*Damage](err); ok {
 		return damage.Finding()
 	}
-	if id.Doubt != nil {
-		return id.Doubt.Cause
+	switch {
+	case err != nil:
+		return err.Error()
+	case in.identity.Doubt != nil:
+		return in.identity.Doubt.Cause
 	}
 	return in.torn()
 }
@@ -218,6 +226,9 @@ func knownCommitted(log raft.LogStore, snapshot, last uint64) (uint64, error) {
 // the directory's name, so a damaged description does not matter.
 func restoreNewest(dir string, state Replayer, first, last uint64) (raft.SnapshotMeta, error) {
 	snapshots, damaged := snapshotNames(dir)
+	if damaged != nil { // The newest one may be missing from the list.
+		return raft.SnapshotMeta{}, damaged
+	}
 	for i, s := range snapshots {
 		if i > 0 && (first > s.Index+1 || last < snapshots[0].Index) {
 			break

@@ -15,7 +15,8 @@ import (
 // A repair does what an operator would do with a directory that is damaged at the start:
 //
 //  1. OpenForRepair returns a stand-in: a store with the server's identity, and without a log. Its
-//     node stays out of Raft, and asks the leader for permission.
+//     node stays out of Raft, and asks the leader for permission. Until it has that, it calls
+//     Recheck, since an error of the disk may pass.
 //  2. BeginRepair stores the identity of a new server, with a Repair. That is the marker from which
 //     any later start resumes.
 //  3. It moves Raft's files into a subdirectory, and the next Open creates empty ones. The secret,
@@ -59,7 +60,7 @@ func OpenForRepair(dir, name string, kind LogKind) (*Store, error) {
 		return nil, fmt.Errorf("no automatic repair: %v: %w", err, damage)
 	}
 	if !damage.dispensable {
-		return newStandIn(dir, id, damage)
+		return newStandIn(dir, kind, id, damage)
 	}
 	repair, snapshot := Repair{Began: time.Now(), Replaces: id.Repair.Replaces}, filepath.Dir(damage.Path)
 	if err := os.MkdirAll(repair.asideDir(dir), 0o700); err != nil {
@@ -81,10 +82,12 @@ func OpenForRepair(dir, name string, kind LogKind) (*Store, error) {
 // repairableIdentity returns the identity in a damaged directory, or why it must not be repaired.
 func repairableIdentity(dir, name string) (Identity, error) {
 	id, _, err := Describe(dir)
-	diverged, _ := fs.Glob(os.DirFS(dir), "diverged-*.state") // fails only for a malformed pattern
+	diverged, listErr := matchingNames(dir, "diverged-*.state")
 	switch {
 	case err != nil || id.Name != name || id.ClusterID == "":
 		return id, errors.New("no file says which server of which cluster this is")
+	case listErr != nil:
+		return id, listErr
 	case len(diverged) > 0:
 		return id, fmt.Errorf("%s shows that this server may have writes that the others lack (runbook: diverged.md)", diverged[0])
 	case time.Since(id.Repair.Began).Abs() < minRepairGap:
@@ -93,28 +96,56 @@ func repairableIdentity(dir, name string) (Identity, error) {
 	return id, nil
 }
 
-func newStandIn(dir string, id Identity, damage *Damage) (*Store, error) {
+// standIn is the damaged directory for which a store stands in.
+type standIn struct {
+	dir    string
+	kind   LogKind
+	unlock func()
+}
+
+func newStandIn(dir string, kind LogKind, id Identity, damage *Damage) (*Store, error) {
 	s, err := New(id.Name, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
 	if err != nil {
 		return nil, err
 	}
-	unlock, err := lockFile(filepath.Join(dir, boltFile), syscall.LOCK_EX)
-	if err != nil {
+	if s.addresses, err = readAddresses(dir); err != nil {
+		return nil, fmt.Errorf("no automatic repair: %v: %w", err, damage)
+	}
+	s.identity, s.standIn = id, standIn{dir: dir, kind: kind}
+	if err := s.standIn.lock(); err != nil {
 		return nil, err
 	}
 	s.close = func() error {
-		unlock()
+		s.standIn.unlock()
 		return nil
 	}
-	s.identity, s.damagedDir = id, dir
 	s.freeBytes = func() (int64, error) { return freeBytes(dir) }
-	s.addresses, _ = os.ReadFile(filepath.Join(dir, addressesFile)) // only hints
 	s.findings.note(damage)
 	return s, nil
 }
 
+// lock keeps other processes out of the directory.
+func (d *standIn) lock() error {
+	unlock, err := lockFile(filepath.Join(d.dir, boltFile), syscall.LOCK_EX)
+	if err == nil {
+		d.unlock = unlock
+	}
+	return err
+}
+
+// Recheck reports whether the directory of a stand-in needs no repair after all. If so, close the
+// store, and open the directory again. An error means that another process has taken the directory.
+func (s *Store) Recheck() (starts bool, err error) {
+	s.standIn.unlock()
+	opened, err := Open(s.standIn.dir, s.Identity().Name, s.standIn.kind)
+	if err == nil {
+		err = opened.Close()
+	}
+	return err == nil || isDispensable(err), s.standIn.lock()
+}
+
 // IsStandIn reports whether the store stands in for a damaged directory. Raft must not use it.
-func (s *Store) IsStandIn() bool { return s.damagedDir != "" }
+func (s *Store) IsStandIn() bool { return s.standIn.dir != "" }
 
 // BeginRepair gives up the server for which the store stands in. Close the store afterward, and
 // open the directory again.
@@ -123,21 +154,21 @@ func (s *Store) BeginRepair() error {
 	next := newIdentity(old.Name)
 	next.ClusterID, next.Security, next.Rules = old.ClusterID, old.Security, old.Rules
 	next.Repair = Repair{Began: time.Now(), Moving: true, Replaces: old.ServerID}
-	aside := next.Repair.asideDir(s.damagedDir)
+	aside := next.Repair.asideDir(s.standIn.dir)
 	if err := os.Mkdir(aside, 0o700); err != nil {
 		return err
 	}
 	for _, name := range []string{identityFile, identityCopy} {
-		text, _ := os.ReadFile(filepath.Join(s.damagedDir, name)) // as far as it can be read
+		text, _ := os.ReadFile(filepath.Join(s.standIn.dir, name)) // as far as it can be read
 		if err := writeSynced(filepath.Join(aside, name), text); err != nil {
 			return errors.Join(err, os.RemoveAll(aside))
 		}
 	}
-	if err := next.save(s.damagedDir); err != nil {
+	if err := next.save(s.standIn.dir); err != nil {
 		return err
 	}
 	// An older release ignores the marker, but refuses the directory once the log is gone.
-	_ = next.Repair.moveAside(s.damagedDir) // Open repeats it.
+	_ = next.Repair.moveAside(s.standIn.dir) // Open repeats it.
 	return nil
 }
 

@@ -31,8 +31,13 @@ func (s *Store) Prepare(decode func(io.Reader) error) error {
 		return fmt.Errorf("open the snapshot %s: %w", newest.ID, err)
 	}
 	defer state.Close()
-	if decode(state) != nil {
-		return nil
+	var readErr error // A snapshot that cannot be read is not refused.
+	noting := &notingReader{ReadCloser: state, note: func(err error) error {
+		readErr = err
+		return err
+	}}
+	if decode(noting) != nil {
+		return readErr
 	}
 	first, last, err := bounds(s.cache)
 	if err != nil {

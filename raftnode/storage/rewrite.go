@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -78,19 +79,12 @@ func (f *fileLog) rewrite(from uint64) error {
 	oldestRecent := f.last + 1 - uint64(len(f.recent))
 	from = min(from, oldestRecent, f.last)
 	from = max(from, f.first, 1)
-	next := &fileLog{dir: filepath.Join(f.dir, rewriteDir)}
 	defer func() { _ = removeRewriteDir(f.dir) }() // The next attempt or start tries again.
-	if err := errors.Join(removeRewriteDir(f.dir), os.Mkdir(next.dir, 0o700)); err != nil {
-		return err
-	}
-	var err error
-	if next.bolt, err = openBoltDB(filepath.Join(next.dir, boltFile), false); err != nil {
+	next, err := f.writeCopy(from, f.wal != nil)
+	if err != nil {
 		return err
 	}
 	defer func() { _ = next.bolt.Close() }() // the old one, after the exchange
-	if err := f.copyTo(next, from); err != nil {
-		return err
-	}
 	f.narrow(from, f.last)
 	f.isUnsettled = true
 	if err := f.exchange(next); err != nil {
@@ -101,8 +95,25 @@ func (f *fileLog) rewrite(from uint64) error {
 	return nil
 }
 
-func (f *fileLog) copyTo(next *fileLog, from uint64) (err error) {
-	if f.wal != nil {
+// writeCopy writes the values, and the entries from an index on, to rewriteDir. The caller closes
+// the new raft.db.
+func (f *fileLog) writeCopy(from uint64, inWAL bool) (_ *fileLog, err error) {
+	next := &fileLog{dir: filepath.Join(f.dir, rewriteDir)}
+	if err := errors.Join(removeRewriteDir(f.dir), os.Mkdir(next.dir, 0o700)); err != nil {
+		return nil, err
+	}
+	if next.bolt, err = openBoltDB(filepath.Join(next.dir, boltFile), false); err != nil {
+		return nil, err
+	}
+	if err := f.copyTo(next, from, inWAL); err != nil {
+		_ = next.bolt.Close()
+		return nil, err
+	}
+	return next, nil
+}
+
+func (f *fileLog) copyTo(next *fileLog, from uint64, inWAL bool) (err error) {
+	if inWAL {
 		if next.wal, err = openWAL(filepath.Join(next.dir, walDir)); err != nil {
 			return err
 		}
@@ -136,14 +147,10 @@ func (f *fileLog) exchange(next *fileLog) error {
 		return err
 	}
 	if f.wal != nil {
-		path := filepath.Join(f.dir, walDir)
-		if err := moveIfPresent(path, filepath.Join(next.dir, walFormer)); err != nil {
+		if err := exchangeWAL(f.dir); err != nil {
 			return err
 		}
-		if err := renameSynced(filepath.Join(next.dir, walDir), path); err != nil {
-			return err
-		}
-		opened, err := openWAL(path)
+		opened, err := openWAL(filepath.Join(f.dir, walDir))
 		if err != nil {
 			return err
 		}
@@ -159,6 +166,14 @@ func (f *fileLog) exchange(next *fileLog) error {
 	return nil
 }
 
+// exchangeWAL replaces the WAL by that in rewriteDir. After a crash, finishExchange completes that.
+func exchangeWAL(dir string) error {
+	if err := moveIfPresent(filepath.Join(dir, walDir), filepath.Join(dir, rewriteDir, walFormer)); err != nil {
+		return err
+	}
+	return renameSynced(filepath.Join(dir, rewriteDir, walDir), filepath.Join(dir, walDir))
+}
+
 // finishExchange moves the new WAL into place, if the old one has made way for it.
 func finishExchange(dir string) error {
 	hasMadeWay, err := exists(filepath.Join(dir, rewriteDir, walFormer))
@@ -170,12 +185,12 @@ func finishExchange(dir string) error {
 
 // checkExchange refuses a directory whose new WAL is not in place, as readers would miss the log.
 func checkExchange(dir string) error {
-	hasMadeWay, _ := exists(filepath.Join(dir, rewriteDir, walFormer)) // the caller meets any error again
-	isWaiting, _ := exists(filepath.Join(dir, rewriteDir, walDir))
+	hasMadeWay, formerErr := exists(filepath.Join(dir, rewriteDir, walFormer))
+	isWaiting, nextErr := exists(filepath.Join(dir, rewriteDir, walDir))
 	if hasMadeWay && isWaiting {
 		return fmt.Errorf("cannot read the log in %s: the server stopped while it replaced its files; start it once, and stop it again", dir)
 	}
-	return nil
+	return cmp.Or(formerErr, nextErr)
 }
 
 func removeRewriteDir(dir string) error {

@@ -204,8 +204,8 @@ func (f *fileLog) checkChunk(from uint64, pace Pace) error {
 		if index == next {
 			next--
 		}
-		entry, err := k.entry()
-		return cmp.Or(err, checkEntry(index, entry))
+		_, err := k.verifiedEntry(index)
+		return err
 	})
 	if err == nil && next >= from {
 		return newDamage(path, fmt.Errorf("log entry %d is missing", next))

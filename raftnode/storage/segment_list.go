@@ -65,7 +65,11 @@ func (l segmentList) check() error {
 		}
 	}
 	// A file is created after it is listed, so only older ones can be left over.
-	for _, name := range segmentNames(l.dir) {
+	names, err := matchingNames(l.dir, "*"+segmentSuffix)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
 		var base, id uint64
 		_, err := fmt.Sscanf(name, "%020d-%016x.wal", &base, &id)
 		isOlder := err == nil && id+1 < l.NextSegmentID
@@ -108,17 +112,25 @@ func (l segmentList) readTail() (f frames, torn *Damage, err error) {
 		return f, nil, asDamage(path, err)
 	}
 	f, _ = readFrames(bytes.NewReader(b), math.MaxUint64) // Memory has no read errors.
-	rest := b[f.end:]
-	atEnd := func(text string) *Damage { return &Damage{Path: path, Offset: int64(f.end), Cause: errors.New(text)} }
+	torn, err = l.checkRest(b, f.end, size)
+	return f, torn, err
+}
+
+// checkRest judges what follows the intact frames of the tail, which end at an offset.
+func (l segmentList) checkRest(b []byte, end, size int) (torn *Damage, err error) {
+	rest := b[end:]
+	atEnd := func(text string) *Damage {
+		return &Damage{Path: l.path(l.tail()), Offset: int64(end), Cause: errors.New(text)}
+	}
 	switch {
 	case hasBatch(rest):
-		return f, nil, atEnd("a write does not match its checksum, and later ones follow")
+		return nil, atEnd("a write does not match its checksum, and later ones follow")
 	case size < int(l.tail().SizeLimit):
 		torn = atEnd("it is missing or cut off")
 	case len(bytes.TrimLeft(rest, "\x00")) > 0:
 		torn = atEnd("its last write does not match its checksum")
 	}
-	return f, torn, nil
+	return torn, nil
 }
 
 // readWAL checks all files of a WAL.

@@ -8,7 +8,6 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,6 +22,8 @@ const (
 	segmentHeader = 32
 	frameHeader   = 8 // type (4), and length or, in a commit, the checksum of its batch (4)
 )
+
+const segmentSuffix = ".wal"
 
 // readSegment returns a segment without the blocks of zeros at its end, which are most of a new
 // one. read is the number of bytes that it could read.
@@ -43,9 +44,10 @@ func readSegment(path string) (b []byte, read int, err error) {
 	return b, read, exceptEOF(err)
 }
 
-// segmentNames returns them in order. Each begins with the index of its first entry.
+// segmentNames returns them in order, for a caller that can do with those that are readable. Each
+// begins with the index of its first entry.
 func segmentNames(dir string) []string {
-	names, _ := fs.Glob(os.DirFS(dir), "*.wal") // fails only for a malformed pattern
+	names, _ := matchingNames(dir, "*"+segmentSuffix)
 	return names
 }
 
@@ -86,10 +88,13 @@ func readFrames(file io.Reader, enough uint64) (f frames, err error) {
 			return f, nil
 		}
 		sum.Write(header[:])
-		length = (int(value) + frameHeader - 1) &^ (frameHeader - 1)
+		length = paddedLength(int(value))
 	}
 	return f, nil
 }
+
+// paddedLength returns the space that the content of a frame takes.
+func paddedLength(length int) int { return (length + frameHeader - 1) &^ (frameHeader - 1) }
 
 // hashNext adds the next bytes of a reader to a checksum.
 func hashNext(sum hash.Hash, r *bufio.Reader, length int) error {

@@ -61,8 +61,12 @@ func openSnapshots(dir string) (*snapshotStore, error) {
 		return nil, fmt.Errorf("open snapshots in %s: %w", dir, err)
 	}
 	s := &snapshotStore{SnapshotStore: files, dir: path, writing: map[string]struct{}{}}
-	s.listed.Store(new(describeSnapshots(dir)))
-	for _, m := range *s.listed.Load() {
+	sound, err := describeSnapshots(dir)
+	if err != nil {
+		return nil, err
+	}
+	s.listed.Store(&sound)
+	for _, m := range sound {
 		addChecksum(dir, m)
 		s.completed(m.Index, m.Size)
 	}
@@ -213,12 +217,35 @@ func (s *snapshotStore) openFiles(id string) (*raft.SnapshotMeta, io.ReadCloser,
 	case err == nil && !isListed:
 		return nil, nil, errors.Join(fmt.Errorf("snapshot %s is outdated or damaged", id), r.Close())
 	case err != nil && isListed:
-		err = cmp.Or(checkSnapshot(s.files.dir, meta, unpaced), err) // Raft's errors have no type.
-		if newest, _ := s.newest(); newest.ID == id {
-			s.files.findings.noteRead(0, err)
-		}
+		return &meta, nil, s.noteRead(id, cmp.Or(checkSnapshot(s.files.dir, meta, unpaced), err)) // Raft's errors have no type.
+	case err == nil:
+		r = &notingReader{ReadCloser: r, note: func(err error) error { return s.noteRead(id, err) }}
 	}
 	return &meta, r, err
+}
+
+// noteRead reports a failed read of the newest snapshot as damage, even if the next read would
+// succeed. Otherwise a node whose start has failed by it would never try again.
+func (s *snapshotStore) noteRead(id string, err error) error {
+	err = asDamage(filepath.Join(s.dir, id, stateFile), err)
+	if newest, _ := s.newest(); newest.ID == id {
+		s.files.findings.noteRead(0, err)
+	}
+	return err
+}
+
+// notingReader passes the errors of its reads through note.
+type notingReader struct {
+	io.ReadCloser
+	note func(error) error
+}
+
+func (r *notingReader) Read(b []byte) (int, error) {
+	n, err := r.ReadCloser.Read(b)
+	if err != nil && err != io.EOF {
+		err = r.note(err)
+	}
+	return n, err
 }
 
 // completed records a complete snapshot, if it is the newest.

@@ -33,14 +33,18 @@ type Store struct {
 	freeBytes func() (int64, error)
 	outdated  atomic.Bool // see Outdated
 
-	files      *fileLog // the backend, if there is a directory
-	dirInfo    os.FileInfo
-	findings   findings
-	damagedDir string // of a stand-in
+	files    *fileLog // the backend, if there is a directory
+	dirInfo  os.FileInfo
+	findings findings
+	dropped  *Damage // see Dropped
+	standIn  standIn // zero unless the store is one
 
+	// saving is held while the identity changes. Its holder may read the identity. Other readers
+	// take mu, so that they never wait for the disk.
+	saving    sync.Mutex
 	mu        sync.Mutex
 	identity  Identity
-	addresses []byte // in memory, what addressesFile would have
+	addresses map[string]string
 }
 
 // Open opens the data directory of a node, or creates it. It refuses a directory that another
@@ -86,12 +90,24 @@ func open(dir, name string, kind LogKind) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, err := openFileLog(in, kind)
+	covered := in.covered
+	if covered != nil {
+		if err := in.dropCovered(); err != nil {
+			return nil, fmt.Errorf("%v: %w", err, covered)
+		}
+		if in, err = inspect(dir, in.identity, kind); err != nil {
+			return nil, err
+		}
+	}
+	if in.covered != nil { // The new files are damaged, too.
+		return nil, in.covered
+	}
+	files, configurations, err := openFileLog(in, kind)
 	if err != nil {
 		return nil, err
 	}
 	id.Doubt = in.identity.Doubt
-	s, err := newFileStore(files, id)
+	s, err := newFileStore(files, id, in.addresses)
 	if err == nil && id.Doubt != nil {
 		err = s.restoreBallot(in.recorded.Term)
 	}
@@ -99,15 +115,21 @@ func open(dir, name string, kind LogKind) (*Store, error) {
 		err = s.checkStoredTerm(in.ballot.hasChecksum)
 	}
 	if err == nil {
+		err = s.readElectorate(configurations)
+	}
+	if err == nil {
 		err = s.completeIdentity(name)
 	}
 	if err != nil {
 		return nil, errors.Join(err, files.Close())
 	}
+	if s.dropped = covered; covered != nil {
+		s.findings.count++
+	}
 	return s, nil
 }
 
-func newFileStore(files *fileLog, id Identity) (*Store, error) {
+func newFileStore(files *fileLog, id Identity, addresses map[string]string) (*Store, error) {
 	dir := files.dir
 	snapshots, err := openSnapshots(dir)
 	if err != nil {
@@ -119,7 +141,8 @@ func newFileStore(files *fileLog, id Identity) (*Store, error) {
 	}
 	snapshots.files = files
 	files.findings, files.snapshotIndex = &s.findings, s.SnapshotIndex
-	s.dir, s.files, s.identity, s.close = dir, files, id, files.Close
+	s.dir, s.files, s.close = dir, files, files.Close
+	s.identity, s.addresses = id, addresses
 	s.probe = func() error { return probeDir(dir) }
 	s.freeBytes = func() (int64, error) { return freeBytes(dir) }
 	s.dirInfo, err = os.Stat(dir)
@@ -174,6 +197,7 @@ func newStore(log Backend, snapshots *snapshotStore) (*Store, error) {
 	}
 	snapshots.log = log
 	s := &Store{backend: log, log: &logStore{LogStore: log}, votes: votes, snapshots: snapshots}
+	s.log.before = s.recordVoters
 	s.cache, err = raft.NewLogCache(cachedEntries, s.log)
 	return s, err
 }
@@ -182,7 +206,7 @@ func newStore(log Backend, snapshots *snapshotStore) (*Store, error) {
 func (s *Store) Close() error { return s.close() }
 
 // Dir returns the data directory; empty if there is none.
-func (s *Store) Dir() string { return cmp.Or(s.dir, s.damagedDir) }
+func (s *Store) Dir() string { return cmp.Or(s.dir, s.standIn.dir) }
 
 // Raft returns the stores that Raft works with.
 func (s *Store) Raft() (raft.LogStore, raft.StableStore, raft.SnapshotStore) {
