@@ -17,7 +17,7 @@ const (
 	askTimeout = time.Second
 )
 
-// answers are the welcomes of servers, by their ids.
+// answers are the welcomes of servers, by what they were called with: ids or node names.
 type answers map[string]*musterv1.PeerWelcome
 
 // ask calls some servers at once, and leaves out those that fail.
@@ -38,6 +38,16 @@ func ask(ctx context.Context, servers []string, call func(context.Context, strin
 	}
 	calls.Wait()
 	return all
+}
+
+// otherNodes returns the sorted names of the other nodes that this one has an address of.
+func (n *Node) otherNodes() (names []string) {
+	for _, p := range n.Known() {
+		if p.Name != n.cfg.Name {
+			names = append(names, p.Name)
+		}
+	}
+	return names
 }
 
 // askMembers probes the nodes of the other members. Another server may answer for one.

@@ -281,9 +281,10 @@ func (f *failover) stand(r *engine, why string) {
 }
 
 // standAlone makes the only voter of a cluster stand for election when it has started. No other
-// leader can exist, so there is nothing to wait for.
+// leader can exist, so there is nothing to wait for, unless its log is in doubt.
 func (f *failover) standAlone() {
-	if slices.Equal(f.n.voters(), []string{f.n.storage.Identity().ServerID}) && f.n.fence.MayLead() {
+	isAlone := slices.Equal(f.n.voters(), []string{f.n.storage.Identity().ServerID})
+	if isAlone && f.n.fence.MayLead() && !f.n.isInDoubt() {
 		f.stand(f.n.raft.Load(), "this node is the only voter")
 	}
 }

@@ -71,6 +71,14 @@ func (n *Node) notice(subject, text string) {
 	n.files.notices[subject] = notice{text, time.Now()}
 }
 
+// reportDropped reports damage that the start has left behind.
+func (n *Node) reportDropped() {
+	if damage := n.storage.Dropped(); damage != nil {
+		n.notice("rewrite", fmt.Sprintf("node %s has replaced damaged files at its start, and lost nothing, since a snapshot covers "+
+			"the damaged entries (%s); check its disk", n.cfg.Name, damage.Finding()))
+	}
+}
+
 // followerForgot implements peers.Config.Forgot.
 func (n *Node) followerForgot(server string, last, acknowledged uint64) {
 	n.files.mu.Lock()
@@ -109,19 +117,19 @@ func (n *Node) filesProblem() string {
 	case damage != nil:
 		return fmt.Sprintf("its files are damaged (%s); do not restart it while it replaces them (runbook: damaged-files.md)", damage.Finding())
 	case id.Doubt != nil:
-		return fmt.Sprintf("its log is in doubt, since its last write may be lost (%s), so it withholds its vote: %v; start all servers, "+
-			"or if one is gone for good, stop this one and run `muster server accept-loss --data-dir %s` (runbook: damaged-files.md)",
-			id.Doubt.Cause, n.files.currentObstacle(), n.storage.Dir())
+		return n.doubtProblem(id.Doubt)
 	case id.Repair.Replaces != "":
-		return fmt.Sprintf("it has set damaged files aside, and is rejoining the cluster: %v", n.files.currentObstacle())
+		obstacle := n.files.currentObstacle(errors.New("it waits for the other servers"))
+		return fmt.Sprintf("it has set damaged files aside, and is rejoining the cluster: %v", obstacle)
 	}
 	return ""
 }
 
-func (r *filesReport) currentObstacle() error {
+// currentObstacle returns the fallback if there is none.
+func (r *filesReport) currentObstacle(fallback error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return cmp.Or(r.obstacle, errors.New("it waits for the other servers"))
+	return cmp.Or(r.obstacle, fallback)
 }
 
 func (n *Node) fileStats() FileStats {

@@ -219,7 +219,12 @@ func (n *Node) Remove(ctx context.Context, id, successor string) error {
 	if err != nil {
 		return err
 	}
-	return n.rearrange(ctx, func(r roster) ([]step, error) { return r.planRemoval(id, next) })
+	return n.rearrange(ctx, func(r roster) ([]step, error) {
+		if r.seat(id).id == "" { // A repair may have replaced it since the caller looked.
+			return r.planRemoval(n.repairs.current(id), next)
+		}
+		return r.planRemoval(id, next)
+	})
 }
 
 // awaitSuccessor returns the id of the server with that name, when it votes or is stable; empty

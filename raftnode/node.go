@@ -66,6 +66,7 @@ type Node struct {
 	fenceChanged chan struct{}
 	reopen       chan error
 
+	starting      sync.Mutex    // held while Raft starts
 	reconfiguring chan struct{} // capacity one: full during a change of the members
 	transferring  chan struct{} // capacity one: full while a transfer of leadership keeps the log as it is
 
@@ -111,11 +112,12 @@ func Start(cfg Config) (*Node, error) {
 		Self: peers.Peer{Name: cfg.Name, Address: cfg.Advertise}, Peers: cfg.Peers, Storage: n.storage, Fence: n.fence,
 		Listener: cfg.Listener, Dial: cfg.Dial, Verify: cfg.Verify, Logger: n.logger.Named("peers"),
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
-		Voters: n.voters, Leader: n.leaderName, Standing: n.isCandidate, Impaired: n.impaired, Admit: n.admit,
+		Voters: n.voters, Electorate: n.electorate, Leader: n.leaderName, Standing: n.isCandidate, Impaired: n.impaired, Admit: n.admit,
 		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Promised: n.failover.hasPromised,
 		Heartbeat: cfg.Timeout / heartbeatsPerTimeout, Repair: n.answerRepair, Forgot: n.followerForgot,
 	})
-	n.applier.onMembers = n.network.MembersChanged
+	n.applier.onMembers = n.membersCommitted
+	n.reportDropped()
 	n.network.Start()
 	go n.run()
 	return n, nil
@@ -206,9 +208,14 @@ func (n *Node) startRaft() error {
 	if err := n.storage.Prepare(n.applier.checkSnapshot); err != nil {
 		return fmt.Errorf("compare the log with the snapshot: %w", err)
 	}
+	n.starting.Lock()
+	defer n.starting.Unlock()
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(n.storage.Identity().ServerID)
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.cfg.Timeout, n.cfg.Timeout, n.cfg.Timeout
+	if n.isInDoubt() {
+		c.HeartbeatTimeout, c.ElectionTimeout = noElection, noElection
+	}
 	c.CommitTimeout, c.MaxAppendEntries = commitTimeout, maxAppendEntries
 	c.SnapshotInterval, c.SnapshotThreshold, c.TrailingLogs = snapshotInterval, snapshotThreshold, n.cfg.TrailingLogs
 	c.ShutdownOnRemove, c.NoLegacyTelemetry = false, true

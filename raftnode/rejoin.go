@@ -15,7 +15,10 @@ import (
 // interrupted, call it again. It returns the ids of the removed server, if any, and of the added
 // one. Only the leader can do this; other nodes return ErrNotLeader.
 func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, err error) {
-	j := &rejoin{name: name}
+	return n.rejoin(ctx, &rejoin{name: name})
+}
+
+func (n *Node) rejoin(ctx context.Context, j *rejoin) (removed, added string, err error) {
 	err = n.reconfigure(ctx, func(c *reconfiguration) error {
 		j.reconfiguration, j.target = c, n.applier.index.value.Load()
 		return j.admit(ctx)
@@ -27,7 +30,7 @@ func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, 
 		err = n.rearrange(ctx, func(r roster) ([]step, error) { return r.planPromotion(j.added, "") })
 	}
 	if err != nil {
-		return j.removed, j.added, fmt.Errorf("rejoin %s: %w", name, err)
+		return j.removed, j.added, fmt.Errorf("rejoin %s: %w", j.name, err)
 	}
 	return j.removed, j.added, nil
 }
@@ -38,6 +41,7 @@ type rejoin struct {
 	name           string
 	target         uint64 // the index that the new server must reach
 	removed, added string
+	repair         *succession // nil if an operator has asked
 }
 
 func (j *rejoin) admit(ctx context.Context) error {
@@ -46,6 +50,9 @@ func (j *rejoin) admit(ctx context.Context) error {
 		return err
 	}
 	id := w.GetServerId()
+	if err := j.confirmRepair(id); err != nil {
+		return err
+	}
 	j.added = id
 	isMember, err := j.removeOld(ctx, id)
 	if err != nil {
@@ -60,6 +67,21 @@ func (j *rejoin) admit(ctx context.Context) error {
 		return fmt.Errorf("send it the cluster id: %w", err)
 	}
 	return nil
+}
+
+// confirmRepair repeats the check of a repair, now that no operator can change the members.
+func (j *rejoin) confirmRepair(id string) error {
+	switch {
+	case j.repair == nil:
+		return nil
+	case id != j.repair.server:
+		return fmt.Errorf("server %s answers in place of %s, which has asked for the repair", id, j.repair.server)
+	}
+	err := j.n.checkSuccession(*j.repair)
+	if err == nil {
+		j.n.repairs.noteSuccession(*j.repair)
+	}
+	return err
 }
 
 // identify asks the node which server it is. It returns an error if that server cannot rejoin.

@@ -117,7 +117,7 @@ func (n *Node) Status() Status {
 }
 
 func (n *Node) impaired() bool {
-	return n.applier.problem() != "" || n.fence.Closed() || n.storage.IsStandIn()
+	return n.applier.problem() != "" || n.fence.Closed() || n.storage.IsStandIn() || n.isInDoubt()
 }
 
 func (n *Node) isCandidate() bool {
@@ -129,6 +129,11 @@ func (n *Node) isCandidate() bool {
 // may wait for a write that must succeed, and the other nodes elect another leader meanwhile.
 func (n *Node) isStuckAsLeader(r *engine) bool {
 	return r.State() == raft.Leader && n.fence.Closed() && n.fence.Overdue() == 0
+}
+
+// hasLostLeaderInDoubt reports whether Raft's timer would have expired, if it ran during a doubt.
+func (n *Node) hasLostLeaderInDoubt(r *engine) bool {
+	return n.isInDoubt() && time.Since(r.LastContact()) > n.cfg.Timeout
 }
 
 // setState sets what Status reports while Raft does not run.
@@ -163,7 +168,7 @@ func (n *Node) Leader() (Leader, bool) {
 		return Leader{}, false
 	}
 	_, id := r.LeaderWithID()
-	if id == "" || n.isStuckAsLeader(r) {
+	if id == "" || n.isStuckAsLeader(r) || n.hasLostLeaderInDoubt(r) {
 		return Leader{}, false
 	}
 	name := storage.NodeName(string(id))

@@ -52,8 +52,8 @@ func (c *reconfiguration) examine(ctx context.Context, r roster, chosen func(sea
 	probes.Wait()
 }
 
-// condition calls another server, and returns the fields of its seat. A parked server and one whose
-// disk is at fault both report that they are impaired. Only the first still stores entries.
+// condition calls another server, and returns the fields of its seat. A server that has parked, is
+// in doubt, or has a disk at fault reports that it is impaired. Only the last stores no entries.
 func (n *Node) condition(ctx context.Context, id string) (live, works bool) {
 	committed := n.raft.Load().CommitIndex()
 	w, err := n.network.Probe(ctx, storage.NodeName(id))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -27,6 +26,12 @@ func (n *Network) checkMayStand() error {
 		return errInDoubt
 	}
 	return nil
+}
+
+// hasOutlivedLeader reports whether this node is in doubt, and its leader is silent. Raft does not
+// forget a leader then, since its timers are off, and would deny every vote.
+func (n *Network) hasOutlivedLeader() bool {
+	return n.cfg.Storage.Identity().Doubt != nil && n.cfg.Leader() == ""
 }
 
 // interceptInDoubt denies a vote or pre-vote for a log that may lack what this node has lost.
@@ -57,28 +62,52 @@ func (n *Network) exchangeLogs(hello *musterv1.PeerHello, w *musterv1.PeerWelcom
 	}
 	switch hello.GetPurpose() {
 	case musterv1.PeerHello_PURPOSE_PROBE:
-		if index, term, err := n.cfg.Storage.LastEntry(); err == nil {
-			w.Log = &musterv1.PeerLog{LastIndex: index, LastTerm: term, Term: n.cfg.Storage.Term(), Voters: n.cfg.Voters()}
-		}
+		w.Log = n.describeLog()
 	case musterv1.PeerHello_PURPOSE_DIGESTS:
-		if voters := n.cfg.Voters(); w.Files == musterv1.PeerWelcome_FILES_IN_DOUBT && slices.Contains(voters, hello.GetServerId()) {
-			n.greetedWith.Store(hello.GetServerId(), &musterv1.PeerLog{LastIndex: hello.GetLastIndex(), LastTerm: hello.GetLastTerm(), Voters: voters})
+		node := storage.NodeName(hello.GetServerId())
+		if w.Files == musterv1.PeerWelcome_FILES_IN_DOUBT && n.Address(node) != "" {
+			n.greetedWith.Store(node, hello)
 		}
 	}
 }
 
-// ProbeLog is Probe for a server that takes part in Raft, and the answer has its log. An emptied
-// node is another server, and one that waits for its repair has no log.
+// describeLog returns nil if the log cannot be read.
+func (n *Network) describeLog() *musterv1.PeerLog {
+	log := &musterv1.PeerLog{}
+	if n.cfg.Electorate != nil { // It comes first, so that the log reaches what was applied.
+		e := n.cfg.Electorate()
+		log.CommittedIndex, log.CommittedTerm, log.Electorate = e.Committed.Index, e.Committed.Term, e.IDs()
+	}
+	index, term, err := n.cfg.Storage.LastEntry()
+	if err != nil {
+		return nil
+	}
+	log.LastIndex, log.LastTerm, log.Term, log.Voters = index, term, n.cfg.Storage.Term(), n.cfg.Voters()
+	return log
+}
+
+// ProbeNode is Probe for a node in doubt. The answer has a log if the server takes part in Raft.
 //
 // Releases up to v1.4.0 name their last term only when they call, which they do every few seconds.
+// They never name their voters, so those of this node stand in.
+func (n *Network) ProbeNode(ctx context.Context, node string) (*musterv1.PeerWelcome, error) {
+	w, err := n.Probe(ctx, node)
+	if err != nil || w.GetFiles() != musterv1.PeerWelcome_FILES_UNSPECIFIED {
+		return w, err
+	}
+	stored, _ := n.greetedWith.Load(node)
+	if hello, hasCalled := stored.(*musterv1.PeerHello); hasCalled && hello.GetServerId() == w.GetServerId() {
+		w.Log = &musterv1.PeerLog{LastIndex: hello.GetLastIndex(), LastTerm: hello.GetLastTerm(), Voters: n.cfg.Voters()}
+	}
+	return w, nil
+}
+
+// ProbeLog is ProbeNode for a certain server, which must report its log. An emptied node is another
+// server, and one that waits for its repair has no log.
 func (n *Network) ProbeLog(ctx context.Context, server string) (*musterv1.PeerWelcome, error) {
-	w, err := n.Probe(ctx, storage.NodeName(server))
+	w, err := n.ProbeNode(ctx, storage.NodeName(server))
 	if err != nil {
 		return nil, err
-	}
-	isOldRelease := w.GetFiles() == musterv1.PeerWelcome_FILES_UNSPECIFIED
-	if log, hasCalled := n.greetedWith.Load(server); isOldRelease && hasCalled {
-		w.Log = log.(*musterv1.PeerLog)
 	}
 	if w.GetServerId() != server || w.Log == nil {
 		return nil, fmt.Errorf("server %s does not take part in Raft", server)

@@ -25,8 +25,8 @@ type Peer struct {
 	Address string // host:port
 }
 
-// Config of a Network. All fields but Verify, Standing, Repair and Forgot are required. The
-// functions are called concurrently.
+// Config of a Network. All fields but Verify, Standing, Electorate, Repair and Forgot are
+// required. The functions are called concurrently.
 type Config struct {
 	Self     Peer           // this node at the address that the others use
 	Peers    []Peer         // the nodes that bootstrap the cluster, with or without Self
@@ -44,11 +44,13 @@ type Config struct {
 	Members func() []string
 	// Voters returns those of the members that have a vote.
 	Voters func() []string
+	// Electorate returns the servers that may have a vote.
+	Electorate func() storage.Electorate
 	// Leader returns the name of the leader; empty if none is known.
 	Leader func() string
 	// Standing reports whether this node is a candidate.
 	Standing func() bool
-	// Impaired reports whether this node has parked, or its disk is at fault.
+	// Impaired reports whether this node has parked, is in doubt, or its disk is at fault.
 	Impaired func() bool
 	// Admit adds a server without a vote. Unless it refuses the server, it calls accepted before.
 	Admit func(ctx context.Context, server string, accepted func()) error
@@ -86,7 +88,7 @@ type Network struct {
 	open     atomic.Bool // Raft runs
 
 	digestConns sync.Map // *conn by server id, between two calls of Digests
-	greetedWith sync.Map // *musterv1.PeerLog by server id; see ProbeLog
+	greetedWith sync.Map // *musterv1.PeerHello by node name; see ProbeNode
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
@@ -115,6 +117,11 @@ func New(cfg Config) *Network {
 	}
 	slices.SortFunc(n.others, func(a, b Peer) int { return strings.Compare(a.Name, b.Name) })
 	n.addresses = newAddressBook(n.others, cfg.Storage.Addresses())
+	if doubt := cfg.Storage.Identity().Doubt; doubt != nil && doubt.Known != nil {
+		for node, address := range doubt.Known.Addresses {
+			n.addresses.set(node, address, relayed)
+		}
+	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n
 }

@@ -44,6 +44,9 @@ func (n *Network) answerRepair(hello *musterv1.PeerHello) error {
 	case replaces != "" && storage.NodeName(replaces) != storage.NodeName(server):
 		return errors.New("a server can only replace one of the same node")
 	}
+	if node := storage.NodeName(server); replaces != "" && n.Address(node) == "" { // It was removed, and may have to rejoin.
+		n.addresses.set(node, hello.GetAddress(), latest)
+	}
 	ctx, cancel := context.WithTimeout(n.ctx, greetingTimeout*3/4) // the caller must get the answer
 	defer cancel()
 	return n.cfg.Repair(ctx, server, replaces)

@@ -2,6 +2,7 @@ package peers
 
 import (
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/hashicorp/raft"
@@ -14,7 +15,7 @@ import (
 //
 // So Raft gets a snapshot only if this node lacks its last entry. Then all that the log has from
 // that index on conflicts with a committed entry, and may be deleted. The transport confirms any
-// other snapshot itself.
+// other snapshot itself. If it cannot read that entry, it does not know, and refuses the snapshot.
 //
 // If the deleted log reached as far as the snapshot, Raft still remembers its end. It would vote by
 // that, and panic when it applies a deleted entry. So until it has restarted, it gets only the
@@ -29,7 +30,12 @@ func (t *Transport) deliverSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest
 		refuse(rpc, err)
 		return
 	}
-	if t.network.hasCommitted(position{q.LastLogIndex, q.LastLogTerm}) {
+	hasEntry, err := t.network.hasCommitted(position{q.LastLogIndex, q.LastLogTerm})
+	if err != nil {
+		refuse(rpc, err)
+		return
+	}
+	if hasEntry {
 		go t.confirmSnapshot(rpc, heartbeat)
 		return
 	}
@@ -39,11 +45,19 @@ func (t *Transport) deliverSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest
 
 // hasCommitted reports whether the log or the loaded snapshot has an entry that is committed. The
 // log comes first, since a compaction may move the entry to the snapshot meanwhile.
-func (n *Network) hasCommitted(at position) bool {
+func (n *Network) hasCommitted(at position) (bool, error) {
 	var entry raft.Log
 	log, _, _ := n.cfg.Storage.Raft()
-	isInLog := log.GetLog(at.index, &entry) == nil && entry.Term == at.term
-	return isInLog || at.index <= n.loadedSnapshotIndex()
+	err := log.GetLog(at.index, &entry)
+	switch {
+	case at.index <= n.loadedSnapshotIndex():
+		return true, nil
+	case errors.Is(err, raft.ErrLogNotFound):
+		return false, nil
+	case err != nil:
+		return false, fmt.Errorf("compare the snapshot with the log: %w", err)
+	}
+	return entry.Term == at.term, nil
 }
 
 // confirmSnapshot answers a snapshot as Raft has answered the heartbeat before it, and does not

@@ -195,7 +195,7 @@ func (t *Transport) interceptVote(rpc raft.RPC, q *raft.RequestVoteRequest) (ans
 		rpc.Respond(&raft.RequestVoteResponse{RPCHeader: t.Header(), Term: q.Term}, nil)
 		return true
 	}
-	if t.network.cfg.Promised(q) {
+	if t.network.cfg.Promised(q) || t.network.hasOutlivedLeader() {
 		q.LeadershipTransfer = true // Raft then skips the check that it has no leader, and only that
 	}
 	if t.network.isNewVoter(q.ID, position{q.LastLogIndex, q.LastLogTerm}) {
@@ -226,7 +226,11 @@ func (t *Transport) decidePreVote(q *raft.RequestPreVoteRequest) (granted, ok bo
 	if ok {
 		return granted, true
 	}
-	if t.network.cfg.Leader() == "" && t.network.isNewVoter(q.ID, position{q.LastLogIndex, q.LastLogTerm}) {
+	last := position{q.LastLogIndex, q.LastLogTerm}
+	if t.network.cfg.Leader() == "" && t.network.isNewVoter(q.ID, last) {
+		return true, true
+	}
+	if t.network.hasOutlivedLeader() && q.Term >= t.network.cfg.Storage.Term() && t.network.isNewer(last) {
 		return true, true
 	}
 	return false, false

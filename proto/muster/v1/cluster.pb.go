@@ -925,7 +925,7 @@ type NodeStatus struct {
 	Security *Security `protobuf:"bytes,19,opt,name=security,proto3" json:"security,omitempty"`
 	// Fingerprints of the secrets that the node has.
 	Fingerprints []string `protobuf:"bytes,20,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
-	// Whether the node is a member, applies entries, and knows a leader.
+	// Whether the node is a member, applies entries, is not in doubt, and knows a leader.
 	Ready bool `protobuf:"varint,21,opt,name=ready,proto3" json:"ready,omitempty"`
 	// Free space on the disk of its data directory; 0 if unknown.
 	DiskFreeBytes int64 `protobuf:"varint,22,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`

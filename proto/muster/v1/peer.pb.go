@@ -306,7 +306,7 @@ type PeerWelcome struct {
 	LastIndex uint64 `protobuf:"varint,6,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	// Raft index of the last entry that it has applied.
 	AppliedIndex uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// Whether it has parked, or its disk is at fault.
+	// Whether it has parked, is in doubt, or its disk is at fault.
 	Impaired bool `protobuf:"varint,8,opt,name=impaired,proto3" json:"impaired,omitempty"`
 	// Name of the leader that it knows.
 	Leader string `protobuf:"bytes,9,opt,name=leader,proto3" json:"leader,omitempty"`
@@ -444,7 +444,13 @@ type PeerLog struct {
 	// The node's current Raft term.
 	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
 	// Server ids of the voters in the latest configuration.
-	Voters        []string `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
+	Voters []string `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
+	// Raft index of an entry that the node knows to be committed; 0 from v1.5.0.
+	CommittedIndex uint64 `protobuf:"varint,5,opt,name=committed_index,json=committedIndex,proto3" json:"committed_index,omitempty"`
+	// Raft term of that entry.
+	CommittedTerm uint64 `protobuf:"varint,6,opt,name=committed_term,json=committedTerm,proto3" json:"committed_term,omitempty"`
+	// Server ids of the voters as of that entry, and of any later configuration that the node has seen.
+	Electorate    []string `protobuf:"bytes,7,rep,name=electorate,proto3" json:"electorate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,6 +509,27 @@ func (x *PeerLog) GetTerm() uint64 {
 func (x *PeerLog) GetVoters() []string {
 	if x != nil {
 		return x.Voters
+	}
+	return nil
+}
+
+func (x *PeerLog) GetCommittedIndex() uint64 {
+	if x != nil {
+		return x.CommittedIndex
+	}
+	return 0
+}
+
+func (x *PeerLog) GetCommittedTerm() uint64 {
+	if x != nil {
+		return x.CommittedTerm
+	}
+	return 0
+}
+
+func (x *PeerLog) GetElectorate() []string {
+	if x != nil {
+		return x.Electorate
 	}
 	return nil
 }
@@ -668,13 +695,18 @@ const file_muster_v1_peer_proto_rawDesc = "" +
 	"\vFILES_SOUND\x10\x01\x12\x12\n" +
 	"\x0eFILES_IN_DOUBT\x10\x02\x12\x11\n" +
 	"\rFILES_DAMAGED\x10\x03\x12\x13\n" +
-	"\x0fFILES_SET_ASIDE\x10\x04\"q\n" +
+	"\x0fFILES_SET_ASIDE\x10\x04\"\xe1\x01\n" +
 	"\aPeerLog\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1b\n" +
 	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x16\n" +
-	"\x06voters\x18\x04 \x03(\tR\x06voters\";\n" +
+	"\x06voters\x18\x04 \x03(\tR\x06voters\x12'\n" +
+	"\x0fcommitted_index\x18\x05 \x01(\x04R\x0ecommittedIndex\x12%\n" +
+	"\x0ecommitted_term\x18\x06 \x01(\x04R\rcommittedTerm\x12\x1e\n" +
+	"\n" +
+	"electorate\x18\a \x03(\tR\n" +
+	"electorate\";\n" +
 	"\vPeerAddress\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"A\n" +

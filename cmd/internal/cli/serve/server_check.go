@@ -31,6 +31,8 @@ type serverPlan struct {
 	Access    string   `json:"access"`
 	Options   []option `json:"options"`
 	Problems  []string `json:"problems"`
+	// Warnings do not keep the server from starting.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // check prints what the server would do at its start. It changes no file and calls no other node.
@@ -43,7 +45,9 @@ func (f *serverFlags) check(c *base.Globals, cmd *cobra.Command, options []optio
 	parse.Warn(cmd.ErrOrStderr(), warning)
 	p := &serverPlan{Node: f.node, Listen: f.listen, Advertise: f.advertise, DataDir: f.dataDir, Options: options, Problems: []string{}}
 	p.addProblem(err)
-	id, running, err := storage.Peek(f.dataDir, f.node, f.logStore)
+	preview, err := storage.PreviewStart(f.dataDir, f.node, f.logStore)
+	id := preview.Identity
+	p.Warnings = describeFiles(preview)
 	switch {
 	case err != nil:
 		p.addProblem(err)
@@ -57,7 +61,7 @@ func (f *serverFlags) check(c *base.Globals, cmd *cobra.Command, options []optio
 		p.Start = "forms a cluster of its own"
 	}
 	p.addProblem(checkWritable("--data-dir", f.dataDir))
-	if running { // The running server holds the port, so the port cannot be tested.
+	if preview.InUse { // The running server holds the port, so the port cannot be tested.
 		p.Start += ", after the running server has stopped"
 	} else if listener, err := net.Listen("tcp", f.listen); err != nil {
 		p.addProblem(fmt.Errorf("%w; set --listen to a free port on an address of this machine", err))
@@ -71,10 +75,26 @@ func (f *serverFlags) check(c *base.Globals, cmd *cobra.Command, options []optio
 	}
 	p.Access, err = plannedAccess(c, cfg, id, f.dataDir)
 	p.addProblem(err)
+	for _, warning := range p.Warnings {
+		parse.Warn(cmd.ErrOrStderr(), warning)
+	}
 	if err := c.Printer(cmd).Value(p, p.write); err != nil || len(p.Problems) == 0 {
 		return err
 	}
 	return errors.New("the server would not start:\n  " + strings.Join(p.Problems, "\n  "))
+}
+
+// describeFiles returns the warnings about files with which a server starts.
+func describeFiles(preview storage.Preview) (warnings []string) {
+	if doubt := preview.Identity.Doubt; doubt != nil {
+		warnings = append(warnings, fmt.Sprintf("the log is in doubt, since its last write may be lost (%s); the server votes only after "+
+			"it has asked the others, so do not go back to v1.4.0 before that (runbook: damaged-files.md)", doubt.Cause))
+	}
+	if damage := preview.Covered; damage != nil {
+		warnings = append(warnings, fmt.Sprintf("the log is damaged (%s); a snapshot covers those entries, so the server drops them "+
+			"and loses nothing; check the disk", damage.Finding()))
+	}
+	return warnings
 }
 
 func (p *serverPlan) addProblem(problem error) {
@@ -95,7 +115,11 @@ func (p *serverPlan) write(t *render.Buffer) {
 		t.Line("")
 		t.Table("OPTION SOURCE VALUE", rows)
 	}
-	if len(p.Problems) == 0 {
+	switch {
+	case len(p.Problems) > 0:
+	case len(p.Warnings) > 0:
+		t.Line("\nThe server would start, but see the warnings.")
+	default:
 		t.Line("\nNo problems found.")
 	}
 }
