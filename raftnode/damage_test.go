@@ -20,10 +20,11 @@ import (
 func onFiles(t *testing.T, nodes int, f func(t *testing.T, c *cluster, d *dirs)) {
 	t.Parallel()
 	d := newDirs(t)
-	open := func(name string) (*storage.Store, error) {
-		return storage.OpenForRepair(d.of(name), name, storage.Bolt)
-	}
-	inCluster(t, clusterConfig{Nodes: nodes, Storage: open}, func(t *testing.T, c *cluster) { f(t, c, d) })
+	inCluster(t, clusterConfig{Nodes: nodes, Storage: d.openForRepair}, func(t *testing.T, c *cluster) { f(t, c, d) })
+}
+
+func (d *dirs) openForRepair(name string) (*storage.Store, error) {
+	return storage.OpenForRepair(d.of(name), name, storage.Bolt)
 }
 
 // change edits the raft.db of a node in place.
