@@ -30,7 +30,8 @@ import (
 //
 // That leaves a node that committed alone. Only then does the log of a server without a vote count,
 // since it has nothing else that is committed and that the voters lack. Such a server cannot lead,
-// so it takes an operator to save the write. If it is silent, the node goes on without the write.
+// so it takes an operator to save the write. If it is silent for spareWait, the node goes on without
+// the write.
 //
 // For example, n1 was the only voter up to entry 30. It has since promoted n2 and n3, has committed
 // 41 with n2, and n3 lags at 35. Now n1 restarts with a log that ends at 30, and names only itself.
@@ -41,6 +42,9 @@ import (
 // noElection replaces the timeouts of Raft during a doubt. The transport cannot keep a node from
 // electing itself, since the only voter of a log sends no message.
 const noElection = 100 * 365 * 24 * time.Hour
+
+// spareWait keeps a single lost probe from costing a write that only a server without a vote has.
+const spareWait = 5 * time.Second
 
 func (n *Node) isInDoubt() bool { return n.storage.Identity().Doubt != nil }
 
@@ -80,12 +84,14 @@ func (n *Node) resolveDoubt() {
 	}
 	n.logger.Warn("the last write is damaged or torn, and may be lost: this node asks the others before it votes", "cause", doubt.Cause)
 	q := &inquiry{self: n.storage.Identity().ServerID}
+	began := time.Now()
 	for err := n.advanceDoubt(q); err != nil; err = n.advanceDoubt(q) {
 		n.files.setObstacle(err)
 		n.sleep(askInterval)
 		if n.ctx.Err() != nil {
 			return
 		}
+		q.hasWaited = time.Since(began) >= spareWait
 	}
 	n.files.setObstacle(nil)
 	if !slices.Equal(n.voters(), []string{q.self}) {
@@ -94,7 +100,7 @@ func (n *Node) resolveDoubt() {
 	}
 	n.notice("doubt", fmt.Sprintf("node %s has started without its last write, and %s (%s); "+
 		"after a power cut that is harmless, and otherwise check the disk and repeat the last change",
-		n.cfg.Name, q.describeCopies(n.members()), doubt.Cause))
+		n.cfg.Name, describeCopies(n.otherNodes(), q.answers), doubt.Cause))
 }
 
 // advanceDoubt ends the doubt, or returns what prevents that. It stores a bound that it finds.
@@ -130,7 +136,10 @@ func (n *Node) endDoubt() error {
 
 // findBound asks the other nodes once. It stores the bound, or returns whom it waits for.
 func (n *Node) findBound(q *inquiry) error {
-	q.answers = n.askKnownNodes()
+	q.asked, q.answers = n.askKnownNodes()
+	if err := n.ctx.Err(); err != nil { // The calls were cut short.
+		return err
+	}
 	applied := n.applier.description()
 	err := n.storage.ChangeElectorate(func(e storage.Electorate) storage.Electorate {
 		q.electorate = q.widen(e.WithSnapshot(applied))
@@ -169,18 +178,16 @@ func (n *Node) knownAddresses() map[string]string {
 
 // askKnownNodes asks each other node once, also those that the answers name. It returns the answers
 // from this cluster, and from empty nodes, by node name.
-func (n *Node) askKnownNodes() answers {
+func (n *Node) askKnownNodes() (asked []string, all answers) {
 	all, cluster := answers{}, n.storage.Identity().ClusterID
-	for asked := map[string]bool{n.cfg.Name: true}; ; {
-		further := slices.DeleteFunc(n.otherNodes(), func(node string) bool { return asked[node] })
+	for {
+		further := slices.DeleteFunc(n.otherNodes(), func(node string) bool { return slices.Contains(asked, node) })
 		if len(further) == 0 {
 			break
 		}
-		for _, node := range further {
-			asked[node] = true
-		}
+		asked = append(asked, further...)
 		maps.Copy(all, ask(n.ctx, further, n.network.ProbeNode))
 	}
 	maps.DeleteFunc(all, func(_ string, w *musterv1.PeerWelcome) bool { return w.ClusterId != cluster && w.ClusterId != "" })
-	return all
+	return asked, all
 }

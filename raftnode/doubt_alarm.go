@@ -67,17 +67,11 @@ func (n *Node) errBelowBound(doubt *storage.Doubt) error {
 		entry, holder, n.acceptLossAdvice())
 }
 
-// describeCopies says which members may still have the write without which the only voter goes on.
-func (q *inquiry) describeCopies(members []string) string {
-	var unheard []string
-	for _, id := range members {
-		if id != q.self && q.logOf(id) == nil {
-			unheard = append(unheard, storage.NodeName(id))
-		}
-	}
+// describeCopies says which nodes may still have the write without which the only voter goes on.
+func describeCopies(nodes []string, all answers) string {
+	unheard := slices.DeleteFunc(nodes, func(node string) bool { return all[node].GetLog() != nil })
 	if len(unheard) == 0 {
 		return "no other server has a copy"
 	}
-	slices.Sort(unheard)
 	return fmt.Sprintf("without an answer from %s, which may have a copy", listNames(unheard))
 }

@@ -13,8 +13,10 @@ import (
 type inquiry struct {
 	self       string // server id
 	own        *musterv1.PeerLog
-	answers    answers // by node name
+	asked      []string // node names
+	answers    answers  // by node name
 	electorate storage.Electorate
+	hasWaited  bool // for spareWait
 }
 
 func endOf(log *musterv1.PeerLog) storage.Position {
@@ -83,9 +85,11 @@ func (q *inquiry) missing() (nodes []string) {
 			nodes = append(nodes, storage.NodeName(id))
 		}
 	}
-	for node, w := range q.answers { // A server without a vote is not silent while it starts.
-		hasLongerLog := w.Log == nil && w.LastIndex > q.own.LastIndex
-		if hasLongerLog && q.mayHaveCommittedAlone(nil) {
+	for _, node := range q.asked { // also those without a vote
+		w := q.answers[node]
+		mayStillAnswer := w == nil && !q.hasWaited
+		startsWithMore := w.GetLog() == nil && w.GetLastIndex() > q.own.LastIndex
+		if (mayStillAnswer || startsWithMore) && q.mayHaveCommittedAlone(nil) {
 			nodes = append(nodes, node)
 		}
 	}

@@ -48,7 +48,7 @@ func (d *dirs) forgetElectorate(t *testing.T, m *member) {
 func requireNoLeader(t *testing.T, members ...*member) {
 	t.Helper()
 	for _, m := range members {
-		never(t, 3*time.Second, m.Name+" leads", func() bool { return leads(m) })
+		never(t, 4*time.Second, m.Name+" leads", func() bool { return leads(m) })
 	}
 }
 
@@ -75,7 +75,7 @@ func TestDoubt_TheFirstServerDoesNotLeadAlone(t *testing.T) {
 					}
 					for range 3 { // The first start rewrites the addresses from the log.
 						c.Restart(first.Name)
-						requireNoLeader(t, first)
+						never(t, 7*time.Second, "it leads", func() bool { return leads(first) })
 						require.Condition(t, hasProblem(first, "it waits for n2 and n3"))
 						c.Kill(first.Name)
 					}
@@ -106,9 +106,10 @@ func withSpare(t *testing.T, f func(t *testing.T, c *cluster, d *dirs, voter, sp
 
 func TestDoubt_TheOnlyVoterAsksItsSpare(t *testing.T) {
 	withSpare(t, func(t *testing.T, c *cluster, d *dirs, voter, spare *member) {
-		c.Restart(spare.Name)
 		c.Restart(voter.Name)
 		requireNoLeader(t, voter)
+		c.Restart(spare.Name)
+		never(t, 10*time.Second, "a leader", func() bool { return leads(voter) })
 		killAll(c)
 		c.Restart(voter.Name) // It remembers the answer.
 		requireNoLeader(t, voter)

@@ -133,8 +133,8 @@ func TestRunbook_DamagedFiles(t *testing.T) {
 	n2 := c.Servers[1]
 	c.succeeds("world", "create", "precious", "--procs", "2", "--label", "large="+strings.Repeat("x", 3000))
 	c.Eventually("a snapshot", func() bool { return n2.metric("muster_state_bytes") > 3000 })
-	refuses := func(path, remedy string) {
-		spoil(t, path, "precious")
+	refuses := func(path, text, remedy string) {
+		spoil(t, path, text)
 		n2.Start()
 		require.Equal(t, 1, n2.Ended())
 		require.Regexp(t, `^muster: cannot read `+regexp.QuoteMeta(path)+` at offset [1-9]\d+: .*checksum.*`+remedy, n2.Log()[n2.from:])
@@ -142,13 +142,18 @@ func TestRunbook_DamagedFiles(t *testing.T) {
 	require.Zero(t, n2.Stop())
 	snapshots, _ := filepath.Glob(filepath.Join(n2.Dir, "snapshots", "*", "state.bin"))
 	require.Len(t, snapshots, 1)
-	refuses(snapshots[0], "out of the data directory and start again")
+	refuses(snapshots[0], "precious", "out of the data directory and start again")
 	require.NoError(t, os.Rename(filepath.Dir(snapshots[0]), n2.Dir+".snapshot"))
 	n2.Start()
 	c.RequireConverged()
 
 	require.Zero(t, n2.Stop())
-	refuses(filepath.Join(n2.Dir, "raft.db"), "muster cluster rejoin")
+	n2.Flags = append(n2.Flags, "--snapshot-bytes", "1000000") // No snapshot may cover the next entry.
+	n2.Start()
+	c.succeeds("world", "create", "uncovered", "--procs", "1")
+	c.RequireConverged()
+	require.Zero(t, n2.Stop())
+	refuses(filepath.Join(n2.Dir, "raft.db"), "uncovered", "muster cluster rejoin")
 	require.NoError(t, os.Rename(n2.Dir, n2.Dir+".damaged"))
 	n2.Start()
 	c.Eventually("n2 to wait", func() bool {
