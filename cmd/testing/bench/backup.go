@@ -171,6 +171,7 @@ func measureBackup(ctx context.Context, c *cluster.Cluster, file string) (rig.Ba
 	for _, step := range []func(context.Context) error{
 		command(&restore, "restore, new cluster", "state", "restore", file, "--yes"),
 		c.AwaitHealthy,
+		func(ctx context.Context) error { return awaitSnapshots(ctx, c) },
 		command(&save, "save", "state", "save", file),
 		command(new(commandCost), "verify", "state", "verify", file),
 		command(new(commandCost), "plan", "state", "restore", file, "--plan"),
@@ -183,6 +184,25 @@ func measureBackup(ctx context.Context, c *cluster.Cluster, file string) (rig.Ba
 		}
 	}
 	return rig.Backup{SaveSeconds: save.seconds, RestoreSeconds: restore.seconds, ServerMiB: restore.server.withFiles}, nil
+}
+
+// awaitSnapshots waits until no server has a snapshot due. All servers write one after a large
+// restore, and those would compete with the save for the disk.
+func awaitSnapshots(ctx context.Context, c *cluster.Cluster) error {
+	const snapshotBytes = 64 << 20 // the default of --snapshot-bytes
+	for _, url := range c.URLs() {
+		for {
+			metrics, err := rig.Metrics(ctx, url)
+			if err != nil {
+				return err
+			}
+			if metrics["muster_raft_log_since_snapshot_bytes"] < snapshotBytes {
+				break
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+	}
+	return nil
 }
 
 // commandCost is a command's duration and peak memory, and the peak of any one server meanwhile.
