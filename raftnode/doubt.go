@@ -23,21 +23,23 @@ import (
 //     have existed before the start. The bound is the leader's last entry and not its commit index,
 //     since the leader may still count this node's lost copy of an uncommitted entry.
 //
-// The first group is enough for this reason. A leader counts only entries of its own term, and those
-// follow the configuration that gave it its vote. So the node has recorded each leader that has
-// counted on it, and that leader's log has the entry. If the node itself led, it has recorded the
-// voters on whom it counted. Once a later configuration is committed, its voters have the entry.
+// The first group is enough for this reason. A leader counts only entries of its own term, and
+// those follow the configuration that gave it its vote. So the node has recorded each leader that
+// has counted on it, and that leader's log has the entry. If the node itself led, it has recorded
+// the voters on whom it counted. Once a later configuration is committed, most of its voters have
+// the entry.
 //
-// That leaves a node that committed alone. Only then does the log of a server without a vote count,
-// since it has nothing else that is committed and that the voters lack. Such a server cannot lead,
-// so it takes an operator to save the write. If it is silent for spareWait, the node goes on without
+// So if only this node has lost a committed entry, another voter has it, unless the node was the
+// only one. Then the log of a server without a vote counts, too. It also does if it has an entry
+// that is known to be committed, and that all voters lack. Such a server cannot lead, so it takes
+// an operator to save the write. If it stays silent for spareWait, the only voter goes on without
 // the write.
 //
 // For example, n1 was the only voter up to entry 30. It has since promoted n2 and n3, has committed
 // 41 with n2, and n3 lags at 35. Now n1 restarts with a log that ends at 30, and names only itself.
-// Its electorate still has all three. While n2 is down, n1 denies n3 its vote and does not stand, so
-// there is no leader. Once n2 has answered, the bound is 41. Only n2 can then win, even if it dies
-// again before it does.
+// Its electorate still has all three. While n2 is down, n1 denies n3 its vote and does not stand,
+// so there is no leader. Once n2 has answered, the bound is 41. Only n2 can then win, even if it
+// dies again before it does.
 
 // noElection replaces the timeouts of Raft during a doubt. The transport cannot keep a node from
 // electing itself, since the only voter of a log sends no message.
@@ -59,7 +61,8 @@ func (n *Node) electorate() storage.Electorate {
 	return stored.WithSnapshot(n.applier.at)
 }
 
-// membersCommitted is called after a configuration was applied, and before its proposer is answered.
+// membersCommitted is called after a configuration was applied, and before its proposer is
+// answered.
 func (n *Node) membersCommitted() {
 	applied := n.applier.description()
 	err := n.storage.ChangeElectorate(func(e storage.Electorate) storage.Electorate { return e.WithSnapshot(applied) })
@@ -153,11 +156,17 @@ func (n *Node) findBound(q *inquiry) error {
 	holder := q.newest()
 	missing := q.missing()
 	hasBound := len(holder.Log.Voters) > 0 && (len(missing) == 0 || q.confirmsLeader())
+	// Under a leader, the logs grow all the time, and this node's own log follows them.
+	hasHeardMore := holder.ServerId != q.self && endOf(holder.Log).Compare(stored.Heard) > 0 && n.leaderName() == ""
 	if hasBound {
 		doubt.Bound = new(endOf(holder.Log))
-		doubt.Holder, doubt.HolderHasVote = holder.Name, canStand(holder)
+	} else if hasHeardMore {
+		doubt.Heard = endOf(holder.Log)
 	}
-	if hasBound || !maps.Equal(doubt.Known.Addresses, stored.Known.Addresses) {
+	if hasBound || hasHeardMore {
+		doubt.Holder, doubt.HolderHasVote = holder.Name, q.canStand(holder)
+	}
+	if hasBound || hasHeardMore || !maps.Equal(doubt.Known.Addresses, stored.Known.Addresses) {
 		if err := n.storage.SetDoubt(doubt); err != nil {
 			return err
 		}

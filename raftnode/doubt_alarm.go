@@ -10,7 +10,7 @@ import (
 	"muster/raftnode/storage"
 )
 
-// The alarm of a node in doubt says whom it waits for, and what ends the wait.
+// The alarm of a node in doubt names the servers that it waits for, and what ends the wait.
 
 func (n *Node) doubtProblem(doubt *storage.Doubt) string {
 	obstacle := n.files.currentObstacle(fmt.Errorf("it asks %s", cmp.Or(listNames(n.otherNodes()), "for other servers")))
@@ -58,6 +58,9 @@ func whyNoLog(w *musterv1.PeerWelcome) string {
 // errBelowBound describes a wait for entries.
 func (n *Node) errBelowBound(doubt *storage.Doubt) error {
 	entry := fmt.Sprintf("log entry %d of term %d", doubt.Bound.Index, doubt.Bound.Term)
+	if leader := n.leaderName(); leader != "" {
+		return fmt.Errorf("it waits for %s, which leads, to send it %s", leader, entry)
+	}
 	if doubt.Holder != "" && !doubt.HolderHasVote {
 		return fmt.Errorf("it waits for %[1]s, which alone has %[2]s, but has no vote; to keep that write, stop both servers and run "+
 			"`muster server recover` on %[1]s; to give it up, %[3]s", doubt.Holder, entry, n.acceptLossAdvice())

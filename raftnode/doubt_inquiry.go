@@ -23,10 +23,21 @@ func endOf(log *musterv1.PeerLog) storage.Position {
 	return storage.Position{Term: log.GetLastTerm(), Index: log.GetLastIndex()}
 }
 
-// canStand reports whether a server has a vote by its own log.
-func canStand(w *musterv1.PeerWelcome) bool { return slices.Contains(w.Log.GetVoters(), w.ServerId) }
+// mayVote reports whether a server is in the electorate.
+func (q *inquiry) mayVote(w *musterv1.PeerWelcome) bool {
+	_, isVoter := q.electorate.Voters[w.ServerId]
+	_, mayBeVoter := q.electorate.Voters[storage.AnyServerOf(w.Name)]
+	return isVoter || mayBeVoter
+}
 
-// widen adds the configurations of all logs to an electorate, and what their nodes know to be committed.
+// canStand reports whether a server has a vote by its own log, as far as its release tells.
+func (q *inquiry) canStand(w *musterv1.PeerWelcome) bool {
+	namesNoVoters := w.Files == musterv1.PeerWelcome_FILES_UNSPECIFIED
+	return slices.Contains(w.Log.GetVoters(), w.ServerId) || (namesNoVoters && q.mayVote(w))
+}
+
+// widen adds the configurations of all logs to an electorate, and what their nodes know to be
+// committed.
 func (q *inquiry) widen(e storage.Electorate) storage.Electorate {
 	e = e.With(endOf(q.own), q.own.Voters)
 	for _, w := range q.answers {
@@ -54,9 +65,7 @@ func (q *inquiry) mayHaveCommittedAlone(other *musterv1.PeerLog) bool {
 
 // counts reports whether a server's log may have a committed entry that no other one has.
 func (q *inquiry) counts(w *musterv1.PeerWelcome) bool {
-	_, isVoter := q.electorate.Voters[w.ServerId]
-	_, mayBeVoter := q.electorate.Voters[storage.AnyServerOf(w.Name)]
-	return w.Log != nil && (isVoter || mayBeVoter || leadsItsTerm(w) || q.mayHaveCommittedAlone(w.Log))
+	return w.Log != nil && (q.mayVote(w) || leadsItsTerm(w) || q.mayHaveCommittedAlone(w.Log))
 }
 
 func leadsItsTerm(w *musterv1.PeerWelcome) bool {
@@ -66,21 +75,38 @@ func leadsItsTerm(w *musterv1.PeerWelcome) bool {
 // newest returns the server with the newest log that counts, which may be this one. Among equals it
 // prefers one that can stand for election.
 func (q *inquiry) newest() *musterv1.PeerWelcome {
-	best := &musterv1.PeerWelcome{Name: storage.NodeName(q.self), ServerId: q.self, Log: q.own}
+	best := q.newestOf(q.counts)
+	if q.lacksCommitted(best) { // More than one voter has lost it.
+		return q.newestOf(func(w *musterv1.PeerWelcome) bool { return q.counts(w) || (w.Log != nil && !q.lacksCommitted(w)) })
+	}
+	return best
+}
+
+func (q *inquiry) newestOf(counts func(*musterv1.PeerWelcome) bool) *musterv1.PeerWelcome {
+	best := &musterv1.PeerWelcome{Name: storage.NodeName(q.self), ServerId: q.self, Log: q.own, Files: musterv1.PeerWelcome_FILES_IN_DOUBT}
 	for _, node := range slices.Sorted(maps.Keys(q.answers)) {
 		w := q.answers[node]
 		order := endOf(w.Log).Compare(endOf(best.Log))
-		isBetter := order > 0 || (order == 0 && !canStand(best))
-		if isBetter && q.counts(w) {
+		isBetter := order > 0 || (order == 0 && !q.canStand(best))
+		if isBetter && counts(w) {
 			best = w
 		}
 	}
 	return best
 }
 
-// missing returns the sorted names of the nodes whose logs the bound needs, and that have not reported them.
+func (q *inquiry) lacksCommitted(w *musterv1.PeerWelcome) bool {
+	return endOf(w.Log).Compare(q.electorate.Committed) < 0
+}
+
+// missing returns the sorted names of the nodes whose logs the bound needs, and that have not
+// reported them.
 func (q *inquiry) missing() (nodes []string) {
-	for _, id := range q.electorate.IDs() {
+	voters := q.electorate.IDs()
+	if q.lacksCommitted(q.newest()) { // The lost entry may be a removal, without which those voters are still needed.
+		voters = append(voters, q.own.Voters...)
+	}
+	for _, id := range voters {
 		if id != q.self && q.logOf(id) == nil {
 			nodes = append(nodes, storage.NodeName(id))
 		}

@@ -175,7 +175,8 @@ func (c entrylessConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// losingEntries is onFiles with a switch that keeps entries from arriving. Heartbeats and votes pass.
+// losingEntries is onFiles with a switch that keeps entries from arriving. Heartbeats and votes
+// pass.
 func losingEntries(t *testing.T, f func(t *testing.T, c *cluster, d *dirs, losesEntries *atomic.Bool)) {
 	t.Parallel()
 	d := newDirs(t)
@@ -235,7 +236,7 @@ func TestDoubt_VotesAfterItsLeaderHasDied(t *testing.T) {
 		losesEntries.Store(true)
 		c.Restart(victim.Name)
 		settle()
-		require.Condition(t, hasProblem(victim, "it waits for a leader with log entry"))
+		require.Condition(t, hasProblem(victim, "it waits for "+leader.Name+", which leads"))
 		require.False(t, victim.Node.Status().Serving)
 		require.Zero(t, leader.Node.Status().FailureTolerance)
 
@@ -262,5 +263,75 @@ func TestDoubt_AndDamageNameEachOther(t *testing.T) {
 		for _, m := range []*member{doubting, damaged} {
 			require.NotContains(t, m.Node.Status().Problem, "start")
 		}
+	})
+}
+
+func TestDoubt_AnAcceptedLossKeepsWhatHasAnswered(t *testing.T) {
+	onFiles(t, 1, func(t *testing.T, c *cluster, d *dirs) {
+		first, _ := settled(t, c)
+		tearBack := d.rememberLog(t, first)
+		c.join("n2", first)
+		c.join("n3", first)
+		time.Sleep(20 * time.Second)
+		write(t, c, "precious")
+		c.RequireConverged()
+		killAll(c)
+		tearBack()
+		c.Restart("n1")
+		c.Restart("n2")
+		c.Eventually("the answer of n2", hasProblem(first, "it waits for n3,"))
+		c.Kill("n1")
+		doubt, err := storage.AcceptLoss(d.of("n1"))
+		require.NoError(t, err)
+		require.Equal(t, "n2", doubt.Holder)
+		c.Restart("n1")
+		require.Equal(t, []string{"before", "precious"}, lines(c.Leader()))
+	})
+}
+
+func TestDoubt_AboutItsOwnRemovalOfAVoter(t *testing.T) {
+	onFiles(t, 2, func(t *testing.T, c *cluster, d *dirs) {
+		leader, others := settled(t, c)
+		require.NoError(t, leader.Node.Remove(t.Context(), others[0].Node.Status().ServerID, ""))
+		killAll(c)
+		d.change(t, leader, undoLastWrite)
+		c.Restart(leader.Name)
+		time.Sleep(10 * time.Second)
+		require.Condition(t, hasProblem(leader, "it waits for "+others[0].Name))
+	})
+}
+
+func TestDoubt_OfTwoVotersFindsTheWriteOnASpare(t *testing.T) {
+	onFiles(t, 3, func(t *testing.T, c *cluster, d *dirs) {
+		leader, others := settled(t, c)
+		spare := c.join("n4", leader)
+		settle()
+		c.Kill(others[1].Name)
+		write(t, c, "precious")
+		c.RequireConverged()
+		for _, m := range []*member{others[0], leader} {
+			c.Kill(m.Name)
+			d.change(t, m, undoLastWrite)
+		}
+		for _, m := range c.Members[:3] {
+			c.Restart(m.Name)
+		}
+		requireNoLeader(t, c.Members...)
+		require.Condition(t, hasProblem(leader, "run `muster server recover` on "+spare.Name))
+	})
+}
+
+func TestDoubt_EndsWithTheRemovalOfADeadVoter(t *testing.T) {
+	onFiles(t, 3, func(t *testing.T, c *cluster, d *dirs) {
+		leader, others := settled(t, c)
+		dead := others[1].Node.Status().ServerID
+		c.Kill(others[1].Name)
+		c.Kill(others[0].Name)
+		d.change(t, others[0], tearOlderMetaPage)
+		c.Restart(others[0].Name)
+		time.Sleep(15 * time.Second)
+		require.Condition(t, hasProblem(others[0], "it waits for "+others[1].Name))
+		require.NoError(t, leader.Node.Remove(t.Context(), dead, ""))
+		awaitNoProblem(c)
 	})
 }

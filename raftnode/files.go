@@ -120,7 +120,7 @@ func (n *Node) filesProblem() string {
 		return n.doubtProblem(id.Doubt)
 	case id.Repair.Replaces != "":
 		obstacle := n.files.currentObstacle(errors.New("it waits for the other servers"))
-		return fmt.Sprintf("it has set damaged files aside, and is rejoining the cluster: %v", obstacle)
+		return fmt.Sprintf("it has set damaged files aside, and is not back in the cluster: %v", obstacle)
 	}
 	return ""
 }

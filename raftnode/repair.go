@@ -21,7 +21,8 @@ import (
 //
 //  1. Under its old id, it asks for permission. Its files may be the last copy of a write, so they
 //     stay in place until a sound majority has a leader without it. Meanwhile it keeps checking
-//     them, and starts from them if the error has passed. After the permission it never does.
+//     them, and starts from them if the error has passed. After the permission it no longer
+//     checks them.
 //  2. Under its new id, it asks for a Rejoin. The leader agrees only while either id is a member,
 //     since an operator may have removed the node in between. A Rejoin that was interrupted between
 //     its removal and its addition looks the same, so that node needs an operator, too.
@@ -105,7 +106,11 @@ func (n *Node) requestRepair(replaces string) error {
 			return n.network.RequestRepair(n.ctx, name, replaces)
 		}
 	}
-	return errNoLeader(n.otherNodes(), all)
+	others := n.otherNodes()
+	if members := n.storage.Addresses(); len(members) > 0 { // The peers may include removed nodes.
+		others = slices.DeleteFunc(others, func(node string) bool { return members[node] == "" })
+	}
+	return errNoLeader(others, all)
 }
 
 // errNoLeader says what keeps some nodes from electing a leader.
@@ -158,7 +163,8 @@ type repairTurn struct {
 
 type succession struct{ former, server string }
 
-// current returns the server that a repair by this leader has put in place of one, or else that one.
+// current returns the server that a repair by this leader has put in place of one, or else that
+// one.
 func (t *repairTurn) current(id string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

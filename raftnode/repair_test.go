@@ -112,7 +112,8 @@ func TestRepair_DoesNotEscapeARemovalOfItsFormerServer(t *testing.T) {
 	})
 }
 
-// The follower cannot read the entry at which the snapshot ends, which does not mean that it lacks it.
+// The follower cannot read the entry at which the snapshot ends, which does not mean that it lacks
+// it.
 func TestSnapshot_OfAnUnreadableEntryIsRefused(t *testing.T) {
 	onFiles(t, 3, func(t *testing.T, c *cluster, d *dirs) {
 		leader, others := settled(t, c)
@@ -155,5 +156,18 @@ func TestCovered_DamageOnAllServersStopsNobody(t *testing.T) {
 			require.Equal(t, []string{"before", "after"}, lines(m))
 			require.Condition(t, hasNotice(m, "has replaced damaged files at its start, and lost nothing"))
 		}
+	})
+}
+
+func TestRepair_TakesNoEmptiedDirectoryForAnIntactOne(t *testing.T) {
+	onFiles(t, 3, func(t *testing.T, c *cluster, d *dirs) {
+		settled(t, c)
+		m := c.Members[0]
+		killAll(c)
+		d.change(t, m, spoilEntry)
+		c.Restart(m.Name)
+		d.wipe(t, m.Name)
+		never(t, 10*time.Second, "a restart", func() bool { return len(m.Node.Reopen()) > 0 })
+		require.NoDirExists(t, d.of(m.Name))
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode/storage"
 )
 
@@ -61,6 +62,10 @@ func (n *Node) condition(ctx context.Context, id string) (live, works bool) {
 		return false, false
 	}
 	live = !w.GetImpaired() || w.GetLastIndex() >= committed
+	if w.GetFiles() == musterv1.PeerWelcome_FILES_IN_DOUBT { // The removal of a dead voter, which needs it, ends its doubt.
+		lag, _ := n.network.Lag(id)
+		return live, live && lag <= MaxLag
+	}
 	return live, live && n.keepsUp(id)
 }
 

@@ -255,8 +255,11 @@ func heldError(path string) error {
 // lockFile locks a file as bbolt does, in a mode of flock. A missing file needs none.
 func lockFile(path string, mode int) (unlock func(), err error) {
 	file, err := os.Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return func() {}, nil
+	}
 	if err != nil {
-		return func() {}, nil // The next read reports the error.
+		return nil, asDamage(path, err)
 	}
 	began := time.Now()
 	for errors.Is(syscall.Flock(int(file.Fd()), mode|syscall.LOCK_NB), syscall.EWOULDBLOCK) {

@@ -17,8 +17,9 @@ import (
 )
 
 // The log keeps entries that a snapshot covers only to serve lagging followers. So a start that
-// finds the log damaged reads it again from the snapshot on. If that rest is whole, the start writes
-// it to new files, as rewrite.go does. The node loses nothing, and keeps its id and its vote.
+// finds the log damaged reads it again from the snapshot on. If that rest is whole, the start
+// writes it to new files, as rewrite.go does. The node loses nothing, and keeps its id and its
+// vote.
 //
 // A damaged entry cannot say where it belongs. So the rest must prove that nothing is missing:
 //
@@ -28,6 +29,9 @@ import (
 //
 // For example, a snapshot ends at 60 and the record at 90. Damage to 55 or 60 is dropped with all
 // entries before it. Damage to 61 is refused, even if it has turned that index into 29.
+
+// maxBadBlocks limits the failed reads in a segment, since each may take seconds.
+const maxBadBlocks = 8
 
 var errIncomplete = errors.New("the log after the snapshot is incomplete")
 
@@ -130,7 +134,7 @@ func (in *inspection) keepFromWAL() (content, error) {
 		if !isTail && s.MaxIndex < in.keptFrom {
 			continue
 		}
-		b, size, err := readSegment(list.path(s))
+		b, size, skippedTo, err := readSegmentAround(list.path(s), maxBadBlocks)
 		if err != nil {
 			return c, err
 		}
@@ -142,6 +146,9 @@ func (in *inspection) keepFromWAL() (content, error) {
 				c.last = max(c.last, l.Index)
 			}
 		}
+		if isTail && skippedTo > end { // A block that cannot be read may have further entries.
+			return c, errIncomplete
+		}
 		if isTail {
 			torn, err := list.checkRest(b, end, size)
 			c.torn = cmp.Or(torn, c.torn)
@@ -151,8 +158,8 @@ func (in *inspection) keepFromWAL() (content, error) {
 	return c, nil
 }
 
-// scanSegment returns the entries of a segment that match their own checksums, whatever lies between
-// them. end follows the last one, and the commit of its batch.
+// scanSegment returns the entries of a segment that match their own checksums, whatever lies
+// between them. end follows the last one, and the commit of its batch.
 func scanSegment(b []byte) (entries []*raft.Log, end int) {
 	for at := segmentHeader; at+frameHeader <= len(b); {
 		l, length := entryFrameAt(b[at:])

@@ -95,6 +95,14 @@ func TestCovered_DamageIsDropped(t *testing.T) {
 	}
 }
 
+// The last write has the entries 161 to 200.
+func TestCovered_DamageInTheLastWriteIsNoTornWrite(t *testing.T) {
+	t.Parallel()
+	dir := coveredDir(t, WAL, raft.SnapshotMeta{Index: 180, Term: 1})
+	spoilAt(t, dir, WAL, 170)
+	requireEnd(t, dir, WAL, 200, false)
+}
+
 func TestCovered_NeedsAWholeRest(t *testing.T) {
 	t.Parallel()
 	for name, further := range map[string]func(t *testing.T, dir string, kind LogKind){

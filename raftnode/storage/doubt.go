@@ -35,7 +35,10 @@ type Doubt struct {
 	Cause string `json:"cause"`
 	// Bound is nil until it is known.
 	Bound *Position `json:"bound,omitempty"`
-	// Holder is a node whose log reached the bound, and HolderHasVote whether that log lets it stand.
+	// Heard is the newest log that has answered, while there is no bound and no leader.
+	Heard Position `json:"heard,omitzero"`
+	// Holder is a node whose log reached the bound or Heard. HolderHasVote reports whether it can
+	// stand.
 	Holder        string `json:"holder,omitempty"`
 	HolderHasVote bool   `json:"holder_has_vote,omitempty"`
 	// Known is never nil in an open store.
@@ -102,8 +105,9 @@ func (s *Store) spendVote() error {
 	return errors.Join(s.votes.SetUint64(lastVoteTermKey, term), s.votes.Set(lastVoteCandKey, []byte(nobody)))
 }
 
-// AcceptLoss lets a stopped node that is in doubt vote by the log that it has. The cluster may then
-// lose the write in question. It returns the doubt, or nil if there was none.
+// AcceptLoss ends the wait of a stopped node that is in doubt. The cluster may then lose the write
+// in question. If a newer log than its own has answered, the node still waits for that one, until
+// the next call. It returns the doubt, or nil if there was none.
 func AcceptLoss(dir string) (*Doubt, error) {
 	unlock, err := lockDir(dir, syscall.LOCK_EX)
 	if err != nil {
@@ -114,6 +118,9 @@ func AcceptLoss(dir string) (*Doubt, error) {
 	if err != nil || id.Doubt == nil {
 		return nil, err
 	}
-	id.Doubt.Bound = &Position{}
+	if id.Doubt.Bound != nil {
+		id.Doubt.Heard, id.Doubt.Holder = Position{}, ""
+	}
+	id.Doubt.Bound = new(id.Doubt.Heard)
 	return id.Doubt, id.save(dir)
 }

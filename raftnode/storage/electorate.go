@@ -14,8 +14,8 @@ import (
 // is forgotten only when a later configuration, which gives it no vote, is known to be committed.
 //
 // For example, entry 20 has the voters n1, n2 and n3, and entry 30 removes n3. The electorate has
-// all three until it learns that entry 30, or one after it, is committed. If a new leader overwrites
-// entry 30 instead, n3 stays.
+// all three until it learns that entry 30, or one after it, is committed. If a new leader
+// overwrites entry 30 instead, n3 stays.
 
 // Electorate is the set of servers that may have a vote. Its methods return copies.
 type Electorate struct {
@@ -106,8 +106,8 @@ func (s *Store) recordVoters(logs []*raft.Log) error {
 func isConfiguration(l *raft.Log) bool { return l.Type == raft.LogConfiguration }
 
 // readElectorate adds what the snapshot and the log say to the electorate, at a start. Releases up
-// to v1.5.0 store none.
-func (s *Store) readElectorate(configurations []*raft.Log) error {
+// to v1.5.0 store none, and those up to v1.4.0 leave a stored one stale.
+func (s *Store) readElectorate(configurations []*raft.Log, isStale bool) error {
 	snapshot, _ := s.snapshots.newest()
 	_, last := s.files.bounds()
 	committed, err := knownCommitted(s.backend, snapshot.Index, last)
@@ -134,7 +134,8 @@ func (s *Store) readElectorate(configurations []*raft.Log) error {
 		}
 	}
 	e = e.WithSnapshot(inForce)
-	if wasRecorded := len(s.identity.Electorate.Voters) > 0; !wasRecorded && s.identity.Doubt != nil {
+	wasRecorded := len(s.identity.Electorate.Voters) > 0 && !isStale
+	if !wasRecorded && s.identity.Doubt != nil {
 		index, term, err := s.LastEntry()
 		if err != nil {
 			return err
@@ -146,8 +147,8 @@ func (s *Store) readElectorate(configurations []*raft.Log) error {
 }
 
 // possibleVoters returns the nodes to which the lost writes may have given a vote, for a directory
-// without an electorate. If only one write is lost, it has not both promoted a member and stored a
-// user's change.
+// without an electorate. If only one write is lost, a non-voter stays one: a leader writes a
+// promotion alone, and a follower learns of it from that leader.
 func (d *Doubt) possibleVoters(self string, latest raft.Configuration) (ids []string) {
 	for node := range d.Known.Addresses {
 		i := slices.IndexFunc(latest.Servers, func(s raft.Server) bool { return NodeName(string(s.ID)) == node })

@@ -73,6 +73,13 @@ func readDirectory(dir string, id Identity, kind LogKind) (*inspection, error) {
 			return rest, nil
 		}
 	}
+	// Damage in the last write of a WAL passes for a torn write, although it may be in a covered
+	// entry.
+	if torn := in.log.torn; err == nil && in.inWAL && torn != nil && in.log.last < in.recorded.Index {
+		if rest := in.readUncovered(kind, torn); rest != nil && rest.log.torn == nil {
+			return rest, nil
+		}
+	}
 	return in, err
 }
 

@@ -127,6 +127,9 @@ func newStandIn(dir string, kind LogKind, id Identity, damage *Damage) (*Store, 
 // lock keeps other processes out of the directory.
 func (d *standIn) lock() error {
 	unlock, err := lockFile(filepath.Join(d.dir, boltFile), syscall.LOCK_EX)
+	if isDamage(err) { // Nobody else can open it, either.
+		unlock, err = func() {}, nil
+	}
 	if err == nil {
 		d.unlock = unlock
 	}
@@ -137,11 +140,23 @@ func (d *standIn) lock() error {
 // store, and open the directory again. An error means that another process has taken the directory.
 func (s *Store) Recheck() (starts bool, err error) {
 	s.standIn.unlock()
-	opened, err := Open(s.standIn.dir, s.Identity().Name, s.standIn.kind)
-	if err == nil {
-		err = opened.Close()
+	return s.wouldStart(), s.standIn.lock()
+}
+
+func (s *Store) wouldStart() bool {
+	dir, id := s.standIn.dir, s.Identity()
+	found, _ := s.Damaged()
+	preview, err := PreviewStart(dir, id.Name, s.standIn.kind)
+	switch {
+	case preview.Identity.ClusterID != id.ClusterID: // On an emptied directory, a start could found another cluster.
+		return false
+	case isDispensable(err):
+		return true
+	case preview.Covered != nil && (preview.Covered.Path != found.Path || preview.Covered.Offset != found.Offset):
+		return true // The start drops that, and reports it.
 	}
-	return err == nil || isDispensable(err), s.standIn.lock()
+	opened, err := Open(dir, id.Name, s.standIn.kind) // It checks more, and finishes what a crash has left.
+	return err == nil && opened.Close() == nil
 }
 
 // IsStandIn reports whether the store stands in for a damaged directory. Raft must not use it.

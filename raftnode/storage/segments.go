@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/hashicorp/raft-wal/segment"
 )
@@ -28,20 +29,31 @@ const segmentSuffix = ".wal"
 // readSegment returns a segment without the blocks of zeros at its end, which are most of a new
 // one. read is the number of bytes that it could read.
 func readSegment(path string) (b []byte, read int, err error) {
+	b, read, _, err = readSegmentAround(path, 0)
+	return b, read, err
+}
+
+// readSegmentAround is readSegment with zeros for some blocks that cannot be read. skippedTo is
+// where the last of them ends.
+func readSegmentAround(path string, badBlocks int) (b []byte, read, skippedTo int, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, 0, err
+		return nil, 0, 0, err
 	}
 	defer f.Close()
 	block, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
 	for err == nil {
 		var n int
-		if n, err = io.ReadFull(f, block); !bytes.Equal(block[:n], zeros[:n]) {
+		if n, err = f.ReadAt(block, int64(read)); !bytes.Equal(block[:n], zeros[:n]) {
 			b = append(append(b, make([]byte, read-len(b))...), block[:n]...)
 		}
 		read += n
+		if errors.Is(err, syscall.EIO) && badBlocks > 0 {
+			read = read&^(directBlock-1) + directBlock
+			badBlocks, skippedTo, err = badBlocks-1, read, nil
+		}
 	}
-	return b, read, exceptEOF(err)
+	return b, read, skippedTo, exceptEOF(err)
 }
 
 // segmentNames returns them in order, for a caller that can do with those that are readable. Each

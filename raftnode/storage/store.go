@@ -115,7 +115,7 @@ func open(dir, name string, kind LogKind) (*Store, error) {
 		err = s.checkStoredTerm(in.ballot.hasChecksum)
 	}
 	if err == nil {
-		err = s.readElectorate(configurations)
+		err = s.readElectorate(configurations, !in.ballot.hasChecksum)
 	}
 	if err == nil {
 		err = s.completeIdentity(name)

@@ -449,7 +449,7 @@ type PeerLog struct {
 	CommittedIndex uint64 `protobuf:"varint,5,opt,name=committed_index,json=committedIndex,proto3" json:"committed_index,omitempty"`
 	// Raft term of that entry.
 	CommittedTerm uint64 `protobuf:"varint,6,opt,name=committed_term,json=committedTerm,proto3" json:"committed_term,omitempty"`
-	// Server ids of the voters as of that entry, and of any later configuration that the node has seen.
+	// Server ids of the voters as of that entry, and of each later configuration that it has seen.
 	Electorate    []string `protobuf:"bytes,7,rep,name=electorate,proto3" json:"electorate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -100,6 +100,9 @@ func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) err
 		if err != nil {
 			return err
 		}
+		if slices.ContainsFunc(answer.GetMembers(), func(m *musterv1.ClusterMember) bool { return m.GetName() == name }) {
+			c.Warn(fmt.Sprintf("node %s has rejoined as a new server meanwhile; to remove that one too, repeat this command", name))
+		}
 		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
 			t.Line("Removed node %s. Voters: %s.", name, strings.Join(render.VoterNames(answer.GetMembers()), ", "))
 			t.Line("Next: stop and disable its server, and delete its data directory.")

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -67,7 +68,9 @@ func createSecret(keys *tlsconf.Keyring, log hclog.Logger) error {
 // and DATA-DIR/secret, in that order. explicit is false if it falls back on the user's file.
 func findNodeKeys(c *base.Globals, dataDir string) (keys *tlsconf.Keyring, explicit bool, err error) {
 	path := cmp.Or(c.Access.SecretFile, os.Getenv("MUSTER_SECRET_FILE"))
-	if _, err := os.Lstat(filepath.Join(dataDir, "secret")); err == nil && dataDir != "" {
+	_, err = os.Lstat(filepath.Join(dataDir, "secret"))
+	mayExist := err == nil || errors.Is(err, syscall.EIO) // Reading it then reports the error.
+	if mayExist && dataDir != "" {
 		path = cmp.Or(path, filepath.Join(dataDir, "secret"))
 	}
 	return tlsconf.FindKeyring(path)

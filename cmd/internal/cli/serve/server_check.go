@@ -86,7 +86,8 @@ func (f *serverFlags) check(c *base.Globals, cmd *cobra.Command, options []optio
 
 // describeFiles returns the warnings about files with which a server starts.
 func describeFiles(preview storage.Preview) (warnings []string) {
-	if doubt := preview.Identity.Doubt; doubt != nil {
+	doubt := preview.Identity.Doubt
+	if !doubt.Allows(storage.Position{}) { // There is one, and its loss was not accepted.
 		warnings = append(warnings, fmt.Sprintf("the log is in doubt, since its last write may be lost (%s); the server votes only after "+
 			"it has asked the others, so do not go back to v1.4.0 before that (runbook: damaged-files.md)", doubt.Cause))
 	}

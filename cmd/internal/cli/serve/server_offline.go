@@ -60,8 +60,8 @@ func newAcceptLoss(c *base.Globals) *cobra.Command {
 		Long: `Allow a stopped server to vote even though it may have lost its last write.
 
 After a torn or corrupted write, a server does not vote until it has heard from a leader or from all
-other voters. Use this command only if 'muster status' suggests it and the missing server will not
-come back. The cluster may then lose the last changes that this server acknowledged.`,
+servers that may have a vote. Use this command only if 'muster status' suggests it and the missing
+server will not come back. The cluster may then lose the last changes that this server acknowledged.`,
 		Example: `  muster server accept-loss --data-dir /var/lib/muster/n3`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -77,6 +77,10 @@ come back. The cluster may then lose the last changes that this server acknowled
 			}
 			if doubt == nil {
 				return c.Printer(cmd).Line("The server in %s is not in doubt about its last write; nothing was changed.", dir)
+			}
+			if doubt.Holder != "" {
+				return c.Printer(cmd).Line("The server in %s will vote based on its current log, and on that of %[2]s, which has answered. "+
+					"Next: start it. If %[2]s is gone too, repeat this command.", dir, doubt.Holder)
 			}
 			return c.Printer(cmd).Line("The server in %s will vote based on its current log. Next: start it.", dir)
 		},
