@@ -127,7 +127,7 @@ func newStandIn(dir string, kind LogKind, id Identity, damage *Damage) (*Store, 
 // lock keeps other processes out of the directory.
 func (d *standIn) lock() error {
 	unlock, err := lockFile(filepath.Join(d.dir, boltFile), syscall.LOCK_EX)
-	if isDamage(err) { // Nobody else can open it, either.
+	if isDamage(err) { // No other process can open it, either.
 		unlock, err = func() {}, nil
 	}
 	if err == nil {
