@@ -224,6 +224,22 @@ func TestDoubt_TrustsNoUncommittedRemoval(t *testing.T) {
 	})
 }
 
+func TestDoubt_KeepsTheAddressOfAVoterUntilItsRemovalIsCommitted(t *testing.T) {
+	losingEntries(t, func(t *testing.T, c *cluster, d *dirs, losesEntries *atomic.Bool) {
+		leader, others := settled(t, c)
+		losesEntries.Store(true)
+		brief, cancel := context.WithTimeout(t.Context(), 50*ms)
+		defer cancel()
+		require.Error(t, leader.Node.Remove(brief, others[0].Node.Status().ServerID, ""))
+		c.Isolate(leader.Name)
+		settle()
+		require.Len(t, leader.Node.Status().Servers, 2)
+		stored, err := os.ReadFile(filepath.Join(d.of(leader.Name), "addresses.json"))
+		require.NoError(t, err)
+		require.Contains(t, string(stored), others[0].Address)
+	})
+}
+
 // Raft's timers are off during a doubt, so Raft still follows the dead leader.
 func TestDoubt_VotesAfterItsLeaderHasDied(t *testing.T) {
 	losingEntries(t, func(t *testing.T, c *cluster, d *dirs, losesEntries *atomic.Bool) {

@@ -108,7 +108,7 @@ func (n *Network) noteAddress(hello *musterv1.PeerHello, accepted bool) {
 	case accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_RAFT:
 		n.addresses.set(node, hello.GetAddress(), latest, confirmed)
 	case hello.GetClusterId() != "" && hello.GetClusterId() != n.cfg.Storage.Identity().ClusterID:
-	case n.Address(node) == "" && slices.Contains(n.cfg.Members(), hello.GetServerId()): // The leader that added it has died.
+	case n.Address(node) == "" && slices.Contains(n.neededServers(), hello.GetServerId()): // for example, if the leader that added it has died
 		n.addresses.set(node, hello.GetAddress(), latest, relayed)
 	case len(n.addresses.of(node)) > 0 && !n.connected(func(server string) bool { return storage.NodeName(server) == node }):
 		n.addresses.set(node, hello.GetAddress(), latest)

@@ -79,10 +79,18 @@ func (b *addressBook) set(node, address string, from ...source) {
 	b.nodes[node] = known
 }
 
-// memberAddresses returns the addresses of the members, for the disk and for other nodes.
-func (n *Network) memberAddresses() map[string]string {
+// memberAddresses returns the addresses of the members, by node name.
+func (n *Network) memberAddresses() map[string]string { return n.addressesOf(n.cfg.Members()) }
+
+// neededServers returns the members, and the voters whose removal may not be committed. A later
+// doubt would wait for those.
+func (n *Network) neededServers() []string {
+	return append(n.cfg.Storage.Identity().Electorate.IDs(), n.cfg.Members()...)
+}
+
+func (n *Network) addressesOf(servers []string) map[string]string {
 	all := map[string]string{}
-	for _, id := range n.cfg.Members() {
+	for _, id := range servers {
 		node := storage.NodeName(id)
 		if node == n.cfg.Self.Name {
 			all[node] = n.cfg.Self.Address
@@ -125,13 +133,13 @@ func (n *Network) MembersChanged() {
 // followMembers keeps connections to all members ready, and their addresses on disk.
 func (n *Network) followMembers() {
 	for stored := n.cfg.Storage.Addresses(); ; {
-		now := n.memberAddresses()
-		n.keepSpares(now)
+		n.keepSpares(n.memberAddresses())
 		for server, c := range n.digestConns.Range {
 			if !slices.Contains(n.cfg.Members(), server.(string)) && n.digestConns.CompareAndDelete(server, c) {
 				_ = c.(*conn).Close()
 			}
 		}
+		now := n.addressesOf(n.neededServers())
 		if len(now) > 0 && !maps.Equal(now, stored) && n.cfg.Storage.SetAddresses(now) == nil { // the fence reports a bad disk
 			stored = now
 		}
