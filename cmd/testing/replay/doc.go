@@ -11,7 +11,7 @@
 //
 // Nothing follows the real clock, so there is neither preemption nor garbage collection. Package os
 // shows the bubble a fixed machine without files, except below FilesDir. So a run repeats unless
-// its code makes system calls of its own, or prints an address.
+// its code makes system calls of its own, or prints an address. FailReads injects errors there.
 //
 // Each run needs a fresh process, because libraries initialize themselves at their first use. That
 // takes locks, and each lock draws from the seed.

@@ -84,7 +84,12 @@ var edits = []edit{
 		func isOfReplay(path string) bool {
 			const dir = "`+FilesDir+`"
 			return len(path) >= len(dir) && path[:len(dir)] == dir
-		}`),
+		}
+
+		//go:linkname replayFailsRead
+		var replayFailsRead func(path string) bool
+
+		func failsRead(path string) bool { return replayFailsRead != nil && isOfReplay(path) && replayFailsRead(path) }`),
 	after("os/file_unix.go", "func openFileNolog(name string, flag int, perm FileMode) (*File, error) {", noSuchFile),
 	after("os/file_unix.go", "func openDirNolog(name string) (*File, error) {", noSuchFile),
 	after("os/stat_unix.go", "func statNolog(name string) (FileInfo, error) {", noSuchFile),
@@ -96,6 +101,13 @@ var edits = []edit{
 	after("runtime/debug.go", "func NumCPU() int {", "if InReplay() { return 8 }"),
 	// Protobuf varies the spaces in its texts by a hash of the binary.
 	after("os/executable.go", "func Executable() (string, error) {", `if Getenv("MUSTER_REPLAY_SEED") != "" { return "/nonexistent", nil }`),
+
+	// A run decides which reads of its files fail.
+	after("os/proc.go", "import (", `_ "unsafe"`),
+	after("os/file_posix.go", "func (f *File) checkValid(op string) error {",
+		`if op == "read" && f != nil && failsRead(f.name) { return &PathError{op, f.name, syscall.EIO} }`),
+	after("os/dir_unix.go", "mode readdirMode) (names []string, dirents []DirEntry, infos []FileInfo, err error) {",
+		`if failsRead(f.name) { return nil, nil, nil, &PathError{"readdirent", f.name, syscall.EIO} }`),
 
 	// Without a garbage collector all memory is new. Huge pages save most of its page faults.
 	after("runtime/mem.go", "sysMapOS(v, n, vmaName)", "if replay.isOn { sysHugePage(v, n) }"),

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
+	_ "unsafe" // for go:linkname
 
 	"github.com/stretchr/testify/require"
 )
@@ -57,6 +58,14 @@ func Run(t *testing.T, seed uint64, run func()) {
 	}
 	synctest.Test(t, func(*testing.T) { run() })
 }
+
+//go:linkname failsRead os.replayFailsRead
+var failsRead func(path string) bool
+
+// FailReads makes package os ask f before each read of a file or directory below FilesDir, and
+// return EIO if f says so. That also covers libraries, but not mapped memory. Call it before Run.
+// Without the overlay no read fails.
+func FailReads(f func(path string) bool) { failsRead = f }
 
 // Fingerprint returns the last line of a timeline. Each select, timer and map before it affects
 // the line, so it also reveals a difference that no log has shown.
