@@ -132,6 +132,44 @@ func (r *diskRun) damageLastWrite(s *diskServer) {
 	}
 }
 
+// cutTail cuts the last segment short and empties log-end. bbolt can only lose its last write.
+func (r *diskRun) cutTail(s *diskServer) {
+	if s.kind == storage.Bolt {
+		r.damageLastWrite(s)
+		return
+	}
+	path := lastLogFile(s)
+	b, err := os.ReadFile(path)
+	r.must(err)
+	used := usedBytes(b)
+	size := oneOf(r.dice, r.below(used), r.below(min(used, 2000)), used-r.below(min(used, 3000)))
+	r.note("FAULT %s is cut from %d to %d bytes, and log-end is emptied", path, used, size)
+	r.must(errors.Join(os.Truncate(path, int64(size)), os.Truncate(filepath.Join(s.dir, "log-end"), 0)))
+}
+
+var writeLabel = regexp.MustCompile(`<write \d+>`)
+
+// flipInCoveredEntry damages an entry that the newest snapshot covers, if the log still has it.
+// It spares the last write, in which damage looks like a power cut.
+func (r *diskRun) flipInCoveredEntry(s *diskServer) {
+	covered := min(s.snapshotIndex, s.lastWriteFrom)
+	if covered < 2 {
+		return
+	}
+	age := r.below(int(min(covered-1, r.trailingLogs)))
+	label := writeLabel.Find(r.committed().UpTo(covered - 1 - uint64(age)).Data)
+	if label == nil {
+		return
+	}
+	paths, _ := filepath.Glob(filepath.Join(s.dir, "wal", "*.wal"))
+	for _, path := range append(paths, filepath.Join(s.dir, "raft.db")) {
+		b, _ := readWritten(path) // A server that has just joined may have none.
+		for _, place := range regexp.MustCompile(string(label)).FindAllIndex(b, -1) {
+			r.flip(path, b, place[0])
+		}
+	}
+}
+
 // damageOpenMetaPage flips a bit in the newer meta page of a running server's raft.db. A commit
 // would now build on the older tree. Other checks notice the loss later, and would hide that.
 func (r *diskRun) damageOpenMetaPage(s *diskServer) {

@@ -15,15 +15,40 @@ var diskEpisodes = map[string]func(*diskRun){
 	"stopped": (*diskRun).damageStopped, "last-write": (*diskRun).loseLastWrite, "upgrade": (*diskRun).upgrade,
 	"running": (*diskRun).damageRunning, "rot": (*diskRun).rotEverywhere,
 	"errors": (*diskRun).failWrites, "crashes": (*diskRun).crashInWrites, "power": (*diskRun).cutPower,
+	"cut": (*diskRun).cutLog, "reads": (*diskRun).failReads, "covered": (*diskRun).damageCovered,
+}
+
+// diskMix is what goes on beside an episode.
+type diskMix struct {
+	changeShare, snapshotShare float64       // of the turns of pass
+	lateShare                  float64       // of the messages
+	restartPause               time.Duration // the longest one
+}
+
+func (r *diskRun) drawMix() {
+	mix := &diskMix{restartPause: oneOf(r.dice, 0, 0, 2*time.Second)}
+	if r.chance(0.35) {
+		mix.changeShare = oneOf(r.dice, 0.05, 0.3)
+	}
+	if r.chance(0.3) {
+		mix.lateShare, mix.snapshotShare = oneOf(r.dice, 0, 0.003, 0.03), oneOf(r.dice, 0.05, 0.5)
+	}
+	r.note("MIX %+v", *mix)
+	r.locked(func() { r.wasLate = r.wasLate || mix.lateShare > 0 })
+	r.mix.Store(mix)
 }
 
 var searchEpisode = flag.String("search.episode", "", "the only kind of episode that the disk search runs, such as rot")
 
 func (r *diskRun) runEpisode() {
 	all := slices.Sorted(maps.Keys(diskEpisodes))
-	name := cmp.Or(*searchEpisode, oneOf(r.dice, append(all, "stopped", "stopped", "last-write", "last-write", "running")...))
+	weighted := append(all, "stopped", "stopped", "last-write", "last-write", "running", "cut", "reads")
+	name := cmp.Or(*searchEpisode, oneOf(r.dice, weighted...))
 	if diskEpisodes[name] == nil {
 		r.fail("search", "there is no episode %q: choose from %v", name, all)
+	}
+	if name != "rot" { // The time of a scrub is that of a quiet cluster.
+		r.drawMix()
 	}
 	diskEpisodes[name](r)
 }
@@ -37,10 +62,9 @@ type cast struct {
 
 // castRoles chooses a victim that was not repaired yet, since a second repair is refused.
 func (r *diskRun) castRoles() (c cast, ok bool) {
-	others := slices.Clone(r.servers)
-	for i := range others {
-		j := r.below(i + 1)
-		others[i], others[j] = others[j], others[i]
+	others := shuffled(r.dice, r.servers)
+	if len(r.founders) == 1 && r.chance(0.5) { // Only the first server's log has ever let it lead alone.
+		others = slices.Clone(r.servers)
 	}
 	i := slices.IndexFunc(others, func(s *diskServer) bool { return s.process.store.Identity().Repair.Began.IsZero() })
 	if i < 0 {
@@ -51,7 +75,12 @@ func (r *diskRun) castRoles() (c cast, ok bool) {
 	c.holders, c.laggards = others[:len(others)/2], others[len(others)/2:]
 	r.note("EPISODE with the victim %s", c.victim.name)
 	r.work(time.Second)
-	if r.chance(0.4) {
+	if p := r.leader(); p != nil && slices.Contains(c.laggards, p.diskServer) && r.chance(0.5) {
+		r.strandChange(p)
+		r.pass(time.Second)
+		return c, true
+	}
+	if r.chance(0.3) {
 		r.lagByOneWrite(c)
 		return c, true
 	}
@@ -73,8 +102,8 @@ func (r *diskRun) castRoles() (c cast, ok bool) {
 func (r *diskRun) lagByOneWrite(c cast) {
 	r.pass(20 * time.Millisecond)
 	r.stop(c.laggards...)
-	before := r.committedIndex()
-	for began := time.Now(); r.committedIndex() == before && time.Since(began) < 3*time.Second; {
+	before := r.committed()
+	for began := time.Now(); r.committed() == before && time.Since(began) < 3*time.Second; {
 		r.pass(20 * time.Millisecond)
 	}
 }
@@ -90,6 +119,14 @@ func (r *diskRun) stopMajority(c cast) {
 // tempt lets the victim and the laggards run alone, and then crashes servers while it recovers.
 func (r *diskRun) tempt(c cast) {
 	r.network.Heal()
+	if r.chance(0.15) {
+		r.setReadFault(c.victim, r.drawReadFault())
+	}
+	if r.chance(0.3) { // No other server tells the victim about the members.
+		r.stop(c.laggards...)
+		r.resume(c.victim)
+		r.pass(r.upTo(time.Second))
+	}
 	r.resume(c.laggards...)
 	r.resume(c.victim)
 	if r.chance(0.3) { // The traces of a torn write are gone by the second start.
@@ -139,6 +176,34 @@ func (r *diskRun) loseLastWrite() {
 	c.victim.mayBeDamaged = true
 	r.damageLastWrite(c.victim)
 	r.tempt(c)
+}
+
+// cutLog takes any number of writes from the end of a WAL, together with the record of that end.
+func (r *diskRun) cutLog() {
+	if c, ok := r.castRoles(); ok {
+		r.stopMajority(c)
+		c.victim.mayBeDamaged = true
+		r.cutTail(c.victim)
+		r.tempt(c)
+	}
+}
+
+// damageCovered damages old entries on some or all servers, which may crash as they start.
+func (r *diskRun) damageCovered() {
+	r.note("EPISODE of damage that snapshots cover")
+	r.work(3 * time.Second)
+	victims := shuffled(r.dice, r.servers)[r.below(len(r.servers)):]
+	r.stop(oneOf(r.dice, victims, r.servers)...)
+	for _, s := range victims {
+		s.mayBeDamaged, s.isCovered = true, true
+		for range 1 + r.below(3) {
+			r.flipInCoveredEntry(s)
+		}
+		r.setFaults(s, writeFaults{crashShare: oneOf(r.dice, 0, 0.1, 0.3)})
+	}
+	for range 5 {
+		r.resume(r.servers...)
+	}
 }
 
 // upgrade starts the victim on files that v1.4.0 has used last, with damage that is detectable in

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft-wal/types"
 
+	"muster/cmd/testing/replay"
 	"muster/raftnode/internal/diskhook"
 )
 
@@ -45,11 +46,12 @@ func (r *diskRun) setFaults(s *diskServer, f writeFaults) { r.locked(func() { s.
 func (r *diskRun) installHooks() {
 	diskhook.At = func(path string, step diskhook.Step) error { return r.processOf(path).at(path, step, nil) }
 	diskhook.Stored = func(dir string, change any) { r.processOf(dir).stored(change) }
+	replay.FailReads(r.failsRead)
 	diskhook.Segments = faultySegments{diskhook.Segments, r}
 }
 
 func (r *diskRun) processOf(path string) (p *diskProcess) {
-	r.locked(func() { p = r.processes[filepath.Join(strings.Split(path, "/")[:2]...)] })
+	r.locked(func() { p = r.processes[dataDirOf(path)] })
 	return p
 }
 

@@ -22,7 +22,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode"
 	"muster/raftnode/internal/diskhook"
-	"muster/raftnode/peers"
 	"muster/raftnode/raftnodetest"
 	"muster/raftnode/storage"
 )
@@ -30,16 +29,25 @@ import (
 // A process that dies loses its sockets, and the next one gets a copy of its files. The ledger
 // knows servers by their ids, so a repaired node has a new disk there.
 
-// diskServer is a machine. Its name is also its address.
+// diskServer is a machine.
 type diskServer struct {
-	name         string
-	kind         storage.LogKind
-	dir          string
-	process      *diskProcess // nil while none runs
-	diedAt       time.Time
-	isHeldDown   bool
-	mayBeDamaged bool
-	faults       writeFaults
+	name                         string
+	kind                         storage.LogKind
+	dir                          string
+	process                      *diskProcess // nil while none runs
+	id                           string       // of the server that its last start has found
+	isStandIn                    bool         // at its last start
+	hasJoined                    bool
+	snapshotIndex, lastWriteFrom uint64 // of the newest snapshot, and of the first entry of the last write
+	diedAt                       time.Time
+	restartPause                 time.Duration // after that
+	isHeldDown                   bool
+	mayBeDamaged                 bool
+	isCovered                    bool // a snapshot covers all its damage
+	faults                       writeFaults
+	readFault                    readFault
+	isDismissed                  bool          // the operator has tried to remove it
+	removal                      *ledger.Entry // a log without it, after the operator has succeeded
 }
 
 // diskProcess is one process of a server, and its state machine.
@@ -56,6 +64,7 @@ type diskProcess struct {
 	unsynced unsynced
 	state    tally
 
+	hasFailedRead    bool
 	damagedMetaPages []byte // see damageOpenMetaPage
 }
 
@@ -64,7 +73,7 @@ func (r *diskRun) newDir(s *diskServer) string {
 }
 
 func (r *diskRun) start(s *diskServer) {
-	p := &diskProcess{diskServer: s, run: r, dir: s.dir, sockets: r.network.NewSockets(s.name)}
+	p := &diskProcess{diskServer: s, run: r, dir: s.dir, sockets: r.network.NewSockets(s.address())}
 	p.life, p.endLife = context.WithCancel(context.Background())
 	r.locked(func() { s.process, r.processes[p.dir] = p, p })
 	r.note("%s starts with %s in %s", s.name, s.kind, p.dir)
@@ -74,45 +83,80 @@ func (r *diskRun) start(s *diskServer) {
 		return
 	}
 	if err != nil {
-		r.fail("starts", "%s does not start: %v", s.name, err)
+		r.locked(func() { p.checkExit(err) })
+		p.die()
+		s.restartPause = 500 * time.Millisecond
+		return
 	}
-	if damage, times := p.store.Damaged(); times > 0 && !s.mayBeDamaged {
+	if damage, times := p.store.Damaged(); times > 0 && !s.mayBeDamaged && !p.hasFailedRead {
 		r.fail("sound", "%s finds damage at its start: %v", s.name, damage)
 	}
-	if !p.store.IsStandIn() {
-		r.locked(p.reload)
+	if damage, _ := p.store.Damaged(); damage != nil && s.isCovered {
+		r.fail("covered", "%s needs a repair although its snapshot covers the damage: %v", s.name, damage)
 	}
+	s.isStandIn = p.store.IsStandIn()
+	var before *ledger.Entry
+	var isLost bool
+	if !s.isStandIn {
+		r.locked(func() {
+			before = p.reload()
+			isLost = p.store.Identity().Doubt != nil && p.hasLostOwnCommit(before)
+		})
+	}
+	if isLost {
+		r.concludeLoss(p, before)
+	}
+	p.launch()
+}
+
+func (p *diskProcess) launch() {
 	p.store.OnDamage(p.exit)
-	p.node, err = raftnode.Start(p.config())
-	r.must(err)
+	node, err := raftnode.Start(p.config())
+	p.run.must(err)
+	p.node = node
 	go p.serve()
+}
+
+// checkExit judges the error of a start. The caller holds run.mu.
+func (p *diskProcess) checkExit(err error) {
+	r := p.run
+	r.note("%s does not start: %v", p.name, err)
+	switch {
+	case p.hasFailedRead: // Its service manager tries again.
+	case p.mayBeDamaged && len(r.disks[p.id].End().Members) == 1:
+		r.endEarly("the only server is damaged")
+	default:
+		r.fail("starts", "%s does not start: %v", p.name, err)
+	}
 }
 
 func (p *diskProcess) config() raftnode.Config {
 	cfg := raftnode.Config{
-		Name: p.name, Advertise: p.name, Storage: p.store, Listener: p.sockets.Listen(), Dial: p.sockets.Dial, Machine: p,
+		Name: p.name, Advertise: p.address(), Storage: p.store, Listener: p.sockets.Listen(), Dial: p.sockets.Dial, Machine: p,
 		TermStart:    func() *musterv1.TermStart { return &musterv1.TermStart{} },
 		Logger:       diskLogger{hclog.NewNullLogger(), p},
 		TrailingLogs: p.run.trailingLogs, SnapshotBytes: p.run.snapshotBytes, MinFree: -1,
 	}
-	for _, s := range p.run.servers {
-		cfg.Peers = append(cfg.Peers, peers.Peer{Name: s.name, Address: s.name})
-	}
+	p.run.introduce(p.diskServer, &cfg)
 	return cfg
 }
 
-// reload shows the ledger what a start has found.
-func (p *diskProcess) reload() {
+// reload shows the ledger what a start has found. It returns the log that the server had before.
+func (p *diskProcess) reload() (before *ledger.Entry) {
 	r, id := p.run, p.store.Identity()
 	if r.disks[id.ServerID] == nil {
-		if len(r.disks) >= len(r.servers) && id.Repair.Replaces == "" {
+		if p.id != "" && id.Repair.Replaces == "" {
 			r.fail("starts", "%s has become the server %s without a repair", p.name, id.ServerID)
 		}
 		r.disks[id.ServerID] = r.ledger.NewDisk(id.ServerID)
 	} else if id.Repair.Replaces != "" {
 		r.reach(repairResumed)
 	}
-	p.disk = r.disks[id.ServerID]
+	p.id, p.disk = id.ServerID, r.disks[id.ServerID]
+	p.snapshotIndex = p.store.SnapshotIndex()
+	if p.store.Dropped() != nil {
+		r.reach(coveredDropped)
+	}
 	log, votes, snapshots := p.store.Raft()
 	if all, _ := snapshots.List(); len(all) > 0 {
 		p.disk.StoreSnapshot(&ledger.Snapshot{Meta: *all[0]})
@@ -122,7 +166,7 @@ func (p *diskProcess) reload() {
 	for entry := new(raft.Log); log.GetLog(first+uint64(len(entries)), entry) == nil; entry = new(raft.Log) {
 		entries = append(entries, entry)
 	}
-	before := p.disk.End()
+	before = p.disk.End()
 	p.disk.Reload(p.store.Term(), entries, id.Doubt != nil)
 	if id.Doubt != nil {
 		r.reach(startedInDoubt)
@@ -131,6 +175,7 @@ func (p *diskProcess) reload() {
 		}
 	}
 	p.reloadVote(votes, id.Doubt != nil)
+	return before
 }
 
 // reloadVote requires that the node cannot vote for a second candidate in its term.
@@ -159,10 +204,12 @@ func (p *diskProcess) stored(change any) {
 			p.run.fail("durable", "%s acknowledges entries: %v", p.name, err)
 		}
 		p.disk.StoreEntries(c)
+		p.hasJoined, p.lastWriteFrom = true, c[0].Index
 	case diskhook.Deletion:
 		p.disk.DeleteEntries(c.First, c.Last)
 	case raft.SnapshotMeta:
 		p.disk.StoreSnapshot(&ledger.Snapshot{Meta: c})
+		p.snapshotIndex = max(p.snapshotIndex, c.Index)
 	case diskhook.Value:
 		p.storedValue(c)
 	}
@@ -191,7 +238,7 @@ func (p *diskProcess) end() {
 		p.run.note("%s dies", p.name)
 		p.sockets.Close()
 		p.endLife()
-		p.diedAt = time.Now()
+		p.diedAt, p.restartPause = time.Now(), p.run.upTo(p.run.mix.Load().restartPause)
 	}
 }
 
@@ -222,15 +269,6 @@ func (p *diskProcess) bury() {
 	}
 }
 
-func (p *diskProcess) isHealthy(appliedBefore uint64) bool {
-	if !p.isAlive() {
-		return false
-	}
-	s := p.node.Status()
-	allVote := len(s.Servers) == len(p.run.servers) && !slices.ContainsFunc(s.Servers, func(s raftnode.Server) bool { return !s.Voter })
-	return allVote && s.Serving && s.Problem == "" && s.AppliedIndex > appliedBefore
-}
-
 // serve writes while the node leads, and ends the process when a repair asks for that.
 func (p *diskProcess) serve() {
 	for {
@@ -238,8 +276,9 @@ func (p *diskProcess) serve() {
 		case t := <-p.node.Terms():
 			t.Begin(emptySealer{})
 			go p.writeDuring(t)
+			go p.readDuring(t)
 		case err := <-p.node.Reopen():
-			p.run.locked(func() { p.checkRepair(err) })
+			p.run.locked(func() { p.checkReopen(err) })
 			p.die()
 		case <-p.life.Done():
 			return
@@ -247,18 +286,29 @@ func (p *diskProcess) serve() {
 	}
 }
 
-func (p *diskProcess) checkRepair(err error) {
-	r, others := p.run, 0
-	for _, s := range r.servers {
-		if s.name != p.name && (s.process != nil || time.Since(s.diedAt) < 100*time.Millisecond) {
-			others++
-		}
+// checkReopen judges the end of a stand-in. The caller holds run.mu.
+func (p *diskProcess) checkReopen(err error) {
+	r := p.run
+	if !p.isAlive() {
+		return
 	}
-	switch {
-	case err != nil:
-		r.fail("starts", "%s is not repaired: %v", p.name, err)
-	case others <= len(r.servers)/2:
-		r.fail("permission", "%s sets its files aside while only %d other servers run", p.name, others)
+	if err != nil {
+		p.checkExit(err)
+		return
+	}
+	if id, _, _ := storage.Describe(p.dir); id.ServerID == p.store.Identity().ServerID { // Its files are readable again.
+		return
+	}
+	answerTime := 100 * time.Millisecond
+	if r.wasLate {
+		answerTime = latestMessage
+	}
+	isRunning := func(id string) bool {
+		s := r.serverOf(id)
+		return s != nil && s != p.diskServer && (s.process != nil || time.Since(s.diedAt) < answerTime)
+	}
+	if !slices.ContainsFunc(r.configurations(), func(m ledger.Members) bool { return m.HasMajority(isRunning) }) {
+		r.fail("permission", "%s sets its files aside while no majority runs without it", p.name)
 	}
 	r.reach(repairBegun)
 }
@@ -269,12 +319,29 @@ func (p *diskProcess) writeDuring(t *raftnode.Term) {
 		if !r.isBusy.Load() && !r.chance(0.02) {
 			continue
 		}
-		size := r.below(oneOf(r.dice, 50, 50, 500, 500, 500, 6000))
+		size := r.below(oneOf(r.dice, r.writeSizes...))
+		label := fmt.Sprintf("<write %09d>", r.below(1e9))
 		go func() {
-			if _, err := t.Propose(p.life, line(strings.Repeat("x", size))); err == nil {
+			if _, err := t.Propose(p.life, line(label+strings.Repeat("x", size))); err == nil {
 				r.reach(writeAcknowledged)
 			}
 		}()
+	}
+}
+
+func (p *diskProcess) readDuring(t *raftnode.Term) {
+	r := p.run
+	for ; t.Context().Err() == nil && p.isAlive(); time.Sleep(r.around(300 * time.Millisecond)) {
+		committed := r.committed()
+		if t.ReadBarrier(p.life) != nil {
+			continue
+		}
+		r.reach(readAnswered)
+		r.locked(func() {
+			if p.isAlive() && p.state.Index < committed.LastCommand {
+				r.fail("read", "%s reads at the index %d, but %v was committed before", p.name, p.state.Index, committed)
+			}
+		})
 	}
 }
 
@@ -286,6 +353,7 @@ func (p *diskProcess) Apply(index, term uint64, e *musterv1.Entry) ([]*musterv1.
 	if p.isAlive() {
 		entry := r.ledger.Entry(p.name, index, term)
 		r.ledger.Commit(p.name, entry)
+		r.checkStayOut(entry)
 		data, _ := proto.Marshal(e)
 		if previous := entry.Previous.LastCommand; p.state != (tally{previous, previous}) || !bytes.Equal(data, entry.Data) {
 			r.fail("apply", "%s applies %v to the state %v, or with other data", p.name, entry, p.state)

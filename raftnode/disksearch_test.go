@@ -1,7 +1,8 @@
 package raftnode_test
 
 import (
-	"fmt"
+	"context"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -15,8 +16,8 @@ import (
 	"muster/cmd/testing/ledger"
 	"muster/cmd/testing/need"
 	"muster/cmd/testing/replay"
+	"muster/raftnode/peers"
 	"muster/raftnode/raftnodetest"
-	"muster/raftnode/storage"
 )
 
 // The disk search runs real nodes on real bbolt and WAL files, in virtual time. A seed is a few
@@ -26,6 +27,9 @@ import (
 //	disksearch_episodes_test.go   the episodes
 //	disksearch_damage_test.go     damage to files
 //	disksearch_power_test.go      writes that fail or tear, and power cuts
+//	disksearch_reads_test.go      reads that fail
+//	disksearch_late_test.go       late messages
+//	disksearch_members_test.go    changes of the members, and what a small cluster cannot survive
 //	disksearch_process_test.go    the processes of a node, and what they tell the ledger
 //	disksearch_mutants_test.go    missing checks that the search must find
 //
@@ -35,11 +39,15 @@ import (
 //	apply       each node applies the committed entries, unchanged and in order
 //	sound       no files count as damaged that only a crash or a failed write has touched, or that
 //	            a running node has had the time to scrub
-//	starts      a node starts, whatever the damage
+//	read        a read sees all that was committed before it began
+//	starts      a node starts, whatever the damage, unless a read has just failed
+//	covered     a node needs no repair for damaged entries that its snapshot covers
 //	durable     a node writes neither to a deleted log, nor over the last synced tree of bbolt, nor
 //	            to a raft.db with a damaged meta page
 //	permission  a node sets its files aside only while a majority runs without it
-//	progress    all nodes become healthy voters again
+//	removed     a server that an operator has removed or replaced stays out
+//	spare       a voter stays in doubt, and names the remedy, if only a spare has its last write
+//	progress    all members become healthy again, and as many as possible vote
 
 const (
 	startedInDoubt situation = "starts in doubt"
@@ -50,12 +58,22 @@ const (
 	gaveUp         situation = "exits of a running node"
 	writeTorn      situation = "torn writes"
 	powerCutOfAll  situation = "power cuts of all servers"
+	coveredDropped situation = "starts that drop covered entries"
+	readFailed     situation = "failed reads"
+	messageLate    situation = "late messages"
+	snapshotLate   situation = "late snapshots"
+	serverRemoved  situation = "removals by an operator"
+	changeStranded situation = "changes of a leader that is cut off"
+	rejoinedByHand situation = "repairs that an operator has completed"
+	onlyOnSpare    situation = "writes that only a spare has"
+	endedEarly     situation = "seeds that need an operator"
 )
 
 func TestDiskSearch(t *testing.T) {
 	kind := searchKind{test: t.Name(), target: "disk-search", run: runDiskSeed, situations: []situation{
 		electionWon, writeAcknowledged, suffixDeleted, writeRefused, startedInDoubt, lossInDoubt,
-		repairBegun, repairResumed, filesRewritten, writeTorn, powerCutOfAll,
+		repairBegun, repairResumed, filesRewritten, writeTorn, powerCutOfAll, readAnswered, readFailed,
+		messageLate, snapshotLate, membersChanged, serverRemoved, changeStranded, onlyOnSpare, coveredDropped,
 	}}
 	if *searchEpisode != "" {
 		kind.situations = nil
@@ -72,13 +90,19 @@ type diskRun struct {
 	*dice
 	*recorder
 	network       *raftnodetest.Network
-	servers       []*diskServer
+	founders      []peers.Peer         // the servers that have created the cluster
+	machines      int                  // that were ever added
+	calls         []context.CancelFunc // of the operator
+	mix           atomic.Pointer[diskMix]
 	snapshotBytes int64
 	trailingLogs  uint64
+	writeSizes    []int       // limits, of which each write draws one
 	isBusy        atomic.Bool // clients write often
 
 	// mu guards the rest, and the fields of servers and processes. Its holder does not wait.
 	mu        sync.Mutex
+	servers   []*diskServer // without those that were removed and switched off
+	wasLate   bool          // some episode has delayed messages
 	ledger    *ledger.Ledger
 	disks     map[string]*ledger.Disk // by server id
 	processes map[string]*diskProcess // by data directory
@@ -98,15 +122,26 @@ func runDiskSeed(t *testing.T, seed uint64) seedResult {
 			r.runEpisode()
 			r.awaitHealth()
 		}
-		r.note("%s", replay.Fingerprint())
-		r.recorder.mu.Lock()
-		if *searchLogs {
-			r.result.Trace = r.formatTrace()
-		}
-		r.result.print()
-		os.Exit(0)
+		r.end()
 	})
 	return r.result
+}
+
+// end ends the process of a seed that has passed.
+func (r *diskRun) end() {
+	r.note("%s", replay.Fingerprint())
+	r.recorder.mu.Lock()
+	if *searchLogs {
+		r.result.Trace = r.formatTrace()
+	}
+	r.result.print()
+	os.Exit(0)
+}
+
+func (r *diskRun) endEarly(why string) {
+	r.note("THE CLUSTER NEEDS AN OPERATOR: %s", why)
+	r.reach(endedEarly)
+	r.end()
 }
 
 func (r *diskRun) locked(f func()) {
@@ -122,9 +157,18 @@ func (r *diskRun) must(err error) {
 	}
 }
 
-func (r *diskRun) committedIndex() (index uint64) {
-	r.locked(func() { index = r.ledger.Committed.Index })
-	return index
+func (r *diskRun) committed() (last *ledger.Entry) {
+	r.locked(func() { last = r.ledger.Committed })
+	return last
+}
+
+func shuffled[T any](d *dice, values []T) []T {
+	values = slices.Clone(values)
+	for i := range values {
+		j := int(d.float() * float64(i+1))
+		values[i], values[j] = values[j], values[i]
+	}
+	return values
 }
 
 func (r *diskRun) below(limit int) int { return int(r.float() * float64(limit)) }
@@ -133,13 +177,28 @@ func (r *diskRun) startCluster() {
 	r.began = time.Now()
 	r.network = raftnodetest.NewNetwork()
 	r.network.Unbounded = true
+	r.network.SetTaps(r.newTap)
 	r.network.SetDelay(oneOf(r.dice, 100*time.Microsecond, 2*time.Millisecond))
 	wal.DefaultSegmentSize = oneOf(r.dice, 4<<10, 16<<10, 128<<10)
 	r.snapshotBytes, r.trailingLogs = oneOf[int64](r.dice, 4<<10, 16<<10, 64<<10), oneOf[uint64](r.dice, 2, 30, 200)
-	for i := range oneOf(r.dice, 3, 3, 3, 3, 3, 3, 3, 5) {
-		s := &diskServer{name: fmt.Sprint("n", i+1), kind: oneOf(r.dice, storage.Bolt, storage.WAL)}
-		s.dir = r.newDir(s)
-		r.servers = append(r.servers, s)
+	r.writeSizes = []int{50, 50, 500, 500, 500, 6000}
+	if r.chance(0.3) { // More entries follow a snapshot than the caches hold.
+		r.writeSizes, r.snapshotBytes = []int{50}, 16<<10
+	}
+	size := oneOf(r.dice, 3, 3, 3, 3, 3, 3, 3, 5)
+	founders := size
+	if isGrown := r.chance(0.35); isGrown { // With an even size, one server is a spare.
+		founders, size = 1, oneOf(r.dice, 2, 3, 3, 3, 4)
+		if r.chance(0.6) { // The log keeps its first members for a while.
+			wal.DefaultSegmentSize, r.snapshotBytes = 128<<10, 128<<10
+		}
+	}
+	for range founders {
+		s := r.addServer()
+		r.founders = append(r.founders, peers.Peer{Name: s.name, Address: s.address()})
+	}
+	for range size - founders {
+		r.addServer()
 	}
 	r.awaitHealth()
 }
@@ -153,7 +212,7 @@ func (r *diskRun) supervise() {
 		}
 	}
 	for _, s := range r.servers {
-		if s.process == nil && !s.isHeldDown {
+		if s.process == nil && !s.isHeldDown && time.Since(s.diedAt) >= s.restartPause {
 			r.start(s)
 		}
 	}
@@ -164,6 +223,13 @@ func (r *diskRun) supervise() {
 func (r *diskRun) pass(d time.Duration) {
 	r.supervise()
 	for end := time.Now().Add(d); time.Now().Before(end); r.supervise() {
+		mix := r.mix.Load()
+		if r.chance(mix.changeShare) {
+			r.changeMembers()
+		}
+		if r.chance(mix.snapshotShare) {
+			r.sendLateSnapshot()
+		}
 		time.Sleep(min(50*time.Millisecond, time.Until(end)))
 	}
 }
@@ -188,30 +254,74 @@ func (r *diskRun) stop(servers ...*diskServer) {
 
 func (r *diskRun) resume(servers ...*diskServer) {
 	for _, s := range servers {
-		s.isHeldDown = false
+		s.isHeldDown, s.restartPause = false, 0
 	}
 	r.supervise()
 }
 
-// awaitHealth ends all faults, and requires that all servers are voters that apply a new write.
-func (r *diskRun) awaitHealth() {
+func (r *diskRun) endFaults() {
 	r.note("ALL FAULTS END")
+	r.mix.Store(&diskMix{})
+	for _, cancel := range r.calls {
+		cancel()
+	}
+	r.calls = nil
 	r.network.Heal()
-	before := r.committedIndex()
 	for _, s := range r.servers {
-		r.setFaults(s, writeFaults{})
+		r.locked(func() { s.faults, s.readFault = writeFaults{}, readFault{} })
 	}
 	r.resume(r.servers...)
-	isUnhealthy := func(s *diskServer) bool { return s.process == nil || !s.process.isHealthy(before) }
-	for began := time.Now(); slices.ContainsFunc(r.servers, isUnhealthy); r.pass(50 * time.Millisecond) {
-		if time.Since(began) > 2*recoveryLimit {
-			for _, s := range r.servers {
-				r.note("%+v", s.process.node.Status())
-			}
-			r.fail("progress", "the servers are not healthy voters after %v", 2*recoveryLimit)
+}
+
+// awaitHealth ends all faults, and requires that all members apply a new write. It gives removed
+// servers some time to come back, and then switches them off for good.
+func (r *diskRun) awaitHealth() {
+	r.endFaults()
+	before := r.committed().Index
+	isOut := func(s *diskServer) bool { return s.isDismissed && !s.isAmong(r.committed().Members) }
+	isUnhealthy := func(s *diskServer) bool { return !isOut(s) && !s.isHealthy(before, r.committed().Members) }
+	began := time.Now()
+	for healthySince := began; ; r.pass(50 * time.Millisecond) {
+		if slices.ContainsFunc(r.servers, isUnhealthy) {
+			healthySince = time.Now()
+			r.judgeDelay(time.Since(began))
+		} else if !slices.ContainsFunc(r.servers, isOut) || time.Since(healthySince) > 2*time.Second {
+			break
 		}
 	}
+	r.stop(slices.DeleteFunc(slices.Clone(r.servers), func(s *diskServer) bool { return !isOut(s) })...)
+	r.locked(func() { r.servers = slices.DeleteFunc(r.servers, func(s *diskServer) bool { return s.isHeldDown }) })
 	for _, s := range r.servers {
-		s.mayBeDamaged = false
+		s.mayBeDamaged, s.isCovered, s.isDismissed = false, false, false
 	}
+}
+
+// judgeDelay is called while the cluster is not healthy.
+func (r *diskRun) judgeDelay(waited time.Duration) {
+	switch {
+	case waited > 2*recoveryLimit:
+		for _, s := range r.servers {
+			r.note("%+v", s.status())
+		}
+		r.fail("progress", "the members are not healthy after %v", 2*recoveryLimit)
+	case waited < 3*time.Second:
+	case r.leader() == nil && r.needsDamagedServer():
+		r.endEarly("a majority needs a damaged server")
+	default:
+		r.rejoinIfAsked(oneOf(r.dice, r.servers...))
+	}
+}
+
+func (s *diskServer) isHealthy(appliedBefore uint64, committed ledger.Members) bool {
+	status := s.status()
+	members, voters := ledger.Members{}, 0
+	for _, m := range status.Servers {
+		members[m.ID] = m.Voter
+		if m.Voter {
+			voters++
+		}
+	}
+	hasEnoughVoters := voters >= (len(members)-1)|1 // the greatest odd number
+	works := status.Serving && status.Problem == "" && status.AppliedIndex > appliedBefore
+	return works && hasEnoughVoters && maps.Equal(members, committed)
 }
