@@ -24,10 +24,11 @@ var mutantTime = flag.Duration("mutant.time", 20*time.Minute, "time in which the
 
 const library = "github.com/hashicorp/raft"
 
-// mutant takes a workaround away, or plants a fault.
+// mutant takes a workaround away, or plants a fault. One without checks may name a test of package
+// storage, as "storage.TestName".
 type mutant struct {
 	name   string
-	checks string // of the search; one of them must catch it
+	checks string // of the search; one of them must catch it. Empty if that takes too long
 	test   string // with its order of events, which must fail too; empty without one
 	edits  edits
 }
@@ -61,10 +62,10 @@ var workaroundMutants = []mutant{
 		"at.index <= n.loaded", "at.index < n.loaded",
 	}}},
 	{"every snapshot is installed", "deletion,response,apply", "TestSnapshot_FollowerConfirmsWhatItHasCompacted", edits{"peers/snapshots.go": {
-		"return isInLog ||", "return isInLog && false &&",
+		"if hasEntry {", "if hasEntry && false {",
 	}}},
 	{"a snapshot of entries in the log is installed", "deletion", "TestSnapshot_OfEntriesInTheLogDeletesNothing", edits{"peers/snapshots.go": {
-		"return isInLog ||", "return isInLog && false ||",
+		"return entry.Term == at.term, nil", "return false, nil",
 	}}},
 	{"compacted entries are rejected", "progress", "TestSnapshot_FollowerConfirmsWhatItHasCompacted", edits{"peers/transport.go": {
 		"t.network.skipCompacted(q)", "",
@@ -209,7 +210,7 @@ func copyLibrary(t *testing.T) (dir, flag string) {
 func TestMutants_FitTheSource(t *testing.T) {
 	dir := libraryDir(t)
 	for _, m := range slices.Concat(workaroundMutants, libraryMutants, diskMutants) {
-		m.apply(t, dir)
+		t.Run(m.name, func(t *testing.T) { m.apply(t, dir) })
 	}
 }
 
@@ -237,10 +238,19 @@ func requireCaught(t *testing.T, searchTest string, mutants []mutant) {
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
 			binary := filepath.Join(t.TempDir(), "mutant.test")
-			runGo(t, "test", "-c", "-vet=off", "-ldflags=-s -w", "-o="+binary, modfile, replay.OverlayWith(t, m.apply(t, dir)))
+			test, isOfStorage := strings.CutPrefix(m.test, "storage.")
+			tested := "."
+			if isOfStorage {
+				tested = "./storage"
+			}
+			runGo(t, "test", "-c", "-vet=off", "-ldflags=-s -w", "-o="+binary, modfile, replay.OverlayWith(t, m.apply(t, dir)), tested)
 			if m.test != "" {
-				output, _ := exec.CommandContext(t.Context(), binary, "-test.run=^"+m.test+"$", "-test.timeout=1m").CombinedOutput()
-				assert.Regexp(t, "--- FAIL: "+m.test+"|panic: log not found", string(output))
+				output, _ := exec.CommandContext(t.Context(), binary, "-test.run=^"+test+"$", "-test.timeout=1m").CombinedOutput()
+				assert.Regexp(t, "--- FAIL: "+test+"|panic: log not found", string(output))
+			}
+			if m.checks == "" {
+				require.NotEmpty(t, m.test, "nothing catches the mutant")
+				return
 			}
 			search := exec.CommandContext(t.Context(), binary, "-test.run=^"+searchTest+"$", "-search.seeds=", "-search.expect="+m.checks,
 				fmt.Sprint("-search.time=", *mutantTime), fmt.Sprint("-search.workers=", *searchWorkers), "-search.episode="+*searchEpisode)
