@@ -22,6 +22,8 @@ type pendingEntry struct {
 	added  int         // number of commands that the Sealer added after them
 	settle func([]*musterv1.Outcome, error)
 	once   sync.Once
+
+	hasChunk bool // of a restore
 }
 
 // seal builds entries and hands them to Raft until the term ends. While entries are in flight, the
@@ -55,7 +57,7 @@ func (t *Term) sealEntry(s Sealer) bool {
 	for _, p := range group {
 		e.Commands = append(e.Commands, p.command)
 	}
-	p := &pendingEntry{term: t, group: group}
+	p := &pendingEntry{term: t, group: group, hasChunk: slices.ContainsFunc(group, (*proposal).isChunk)}
 	p.settle = s.Seal(e, max(maxEntry-maxProposals, maxEntry-size))
 	p.added = len(e.Commands) - len(group)
 	if len(e.Commands) == 0 {
@@ -85,7 +87,8 @@ func (t *Term) nextGroup() (group []*proposal, size int, ok bool) {
 		return nil, 0, false
 	}
 	wantsMore := len(t.queue) < t.proposalsInFlight() || t.awaitsJoins()
-	t.held = wantsMore && t.queueBytes < maxProposals
+	awaitsProposals := wantsMore && t.queueBytes < maxProposals
+	t.held = awaitsProposals || t.ordinaryInFlight() >= maxPending
 	if t.held {
 		return nil, 0, false
 	}
@@ -116,6 +119,18 @@ func (t *Term) proposalsInFlight() (n int) {
 	}
 	return n
 }
+
+// ordinaryInFlight counts the entries in flight that have no chunk of a restore. Called with mu held.
+func (t *Term) ordinaryInFlight() (n int) {
+	for _, p := range t.pending {
+		if !p.hasChunk {
+			n++
+		}
+	}
+	return n
+}
+
+func (p *proposal) isChunk() bool { return p.command.GetRestoreChunk() != nil }
 
 // finishBuilding ends the building of an entry; p is nil if there is nothing to send.
 func (t *Term) finishBuilding(p *pendingEntry) {

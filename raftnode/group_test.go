@@ -153,6 +153,52 @@ func TestGroup_WaitsForAsManyProposals(t *testing.T) {
 	})
 }
 
+// busyDisk is an Observer that counts entries and writes, and can block the node after a write.
+type busyDisk struct {
+	entries, writes atomic.Int32
+	blocks          atomic.Bool
+	resume          chan struct{}
+}
+
+func (d *busyDisk) Sealed(int, int)         { d.entries.Add(1) }
+func (d *busyDisk) Committed(time.Duration) {}
+
+func (d *busyDisk) Stored(time.Duration) {
+	d.writes.Add(1)
+	if d.blocks.Load() {
+		<-d.resume
+	}
+}
+
+// Entries that arrive during a write share the next write. Only a restore may have many in flight.
+func TestGroup_EntriesShareAWrite(t *testing.T) {
+	const size = 200 << 10
+	chunk := &musterv1.Command{Body: &musterv1.Command_RestoreChunk{RestoreChunk: &musterv1.RestoreChunk{Packed: make([]byte, size)}}}
+	for command, inFlight := range map[*musterv1.Command]int32{line(strings.Repeat("x", size)): 4, chunk: 36} {
+		disks := map[string]*busyDisk{}
+		cfg := clusterConfig{Configure: func(c *raftnode.Config) {
+			disks[c.Name] = &busyDisk{resume: make(chan struct{})}
+			c.Observer = disks[c.Name]
+		}}
+		inCluster(t, cfg, func(t *testing.T, c *cluster) {
+			leader := c.Leader()
+			term, disk := leader.Term(), disks[leader.Name]
+			synctest.Wait()
+			c.Isolate(leader.Name) // so that nothing commits
+			entries, writes := disk.entries.Load(), disk.writes.Load()
+			disk.blocks.Store(true)
+			for range 40 {
+				term.Submit(context.Background(), command)
+				synctest.Wait()
+			}
+			close(disk.resume)
+			synctest.Wait()
+			require.Equal(t, inFlight, disk.entries.Load()-entries)
+			require.EqualValues(t, 2, disk.writes.Load()-writes)
+		})
+	}
+}
+
 func TestGroup_BoundsEntries(t *testing.T) {
 	behindGate(t, func(t *testing.T, c *cluster, leader *member, g *gate) {
 		var wg sync.WaitGroup

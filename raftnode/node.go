@@ -219,6 +219,7 @@ func (n *Node) startRaft() error {
 	c.CommitTimeout, c.MaxAppendEntries = commitTimeout, maxAppendEntries
 	c.SnapshotInterval, c.SnapshotThreshold, c.TrailingLogs = snapshotInterval, snapshotThreshold, n.cfg.TrailingLogs
 	c.ShutdownOnRemove, c.NoLegacyTelemetry = false, true
+	c.BatchApplyCh = true // Otherwise the leader writes each entry of a restore by itself: see maxPendingChunks.
 	c.Logger = n.logger.Named("raft")
 	t := n.network.NewTransport()
 	logs, stable, snapshots := n.storage.Raft()

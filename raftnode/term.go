@@ -23,8 +23,12 @@ const (
 	// maxCommand limits a single command. Entries above 512 KiB delay all that follow.
 	maxCommand = 512 << 10
 	// maxPending limits the entries in flight. Meanwhile the next one fills. Joins gain nothing from
-	// more than one, but restores send their pieces concurrently.
+	// more than one.
 	maxPending = 4
+	// maxPendingChunks is how many more entries may be in flight if they have chunks of a restore.
+	// Raft writes waiting entries together. That matters, since each write to boltdb also rewrites the
+	// last three or four entries.
+	maxPendingChunks = 32
 	// maxQueue and maxQueueBytes limit the proposals that wait for an entry. A quarter of both is
 	// reserved for commands that begin nothing, so that a flood of joins does not keep out a stop.
 	maxQueue      = 8192
@@ -75,7 +79,7 @@ type result struct {
 }
 
 func newTerm(n *Node, number uint64) *Term {
-	t := &Term{node: n, number: number, wake: make(chan struct{}, 1), slots: make(chan struct{}, maxPending)}
+	t := &Term{node: n, number: number, wake: make(chan struct{}, 1), slots: make(chan struct{}, maxPending+maxPendingChunks)}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.verifier.verify = n.verifyLeadership
 	return t

@@ -17,9 +17,12 @@ import (
 const (
 	// maxChunk bounds the records of one chunk of a restore, in bytes.
 	maxChunk = 256 << 10
-	// maxChunksAhead is the number of chunks in flight, so that the next ones are sent while some
-	// are applied.
-	maxChunksAhead = 4
+	// maxChunksAhead is the usual number of chunks in flight, so that the next ones are sent while
+	// some are applied. While large chunks are committed within quickCommit, it grows to
+	// maxLargeChunksAhead: see nextWindow.
+	maxChunksAhead      = 4
+	maxLargeChunksAhead = 32
+	quickCommit         = 500 * time.Millisecond
 	// restoreStepTimeout bounds the wait for one command of a restore. The whole restore has no time
 	// limit, since that would limit the size of the file.
 	restoreStepTimeout = 10 * time.Minute
@@ -138,24 +141,46 @@ func receive(r io.Reader, maxBytes int64) (*upload, error) {
 // stage proposes the chunks of a file, and then empty ones, during which the state checks the
 // records. It returns the first refusal, if any; the state refuses all later chunks, too.
 func stage(ctx context.Context, term Term, caller *musterv1.Caller, rid []byte, file *upload) (*musterv1.Outcome, error) {
-	var ahead []func() (*musterv1.Outcome, error)
+	var ahead []sentChunk
+	window := maxChunksAhead
 	count := len(file.chunks) + fsm.RestoreSteps(file.trailer.GetCount())
 	for sent := 0; sent < count || len(ahead) > 0; {
-		if sent < count && len(ahead) < maxChunksAhead {
+		if sent < count && len(ahead) < window {
 			next := &musterv1.RestoreChunk{RestoreId: rid, Seq: uint64(sent + 1)}
 			if sent < len(file.chunks) {
 				next.Packed, file.chunks[sent] = file.chunks[sent], nil
 			}
-			ahead = append(ahead, submitStep(ctx, term, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreChunk{RestoreChunk: next}}))
+			command := &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreChunk{RestoreChunk: next}}
+			ahead = append(ahead, sentChunk{bytes: len(next.Packed), at: time.Now(), wait: submitStep(ctx, term, command)})
 			sent++
 			continue
 		}
-		if out, err := ahead[0](); err != nil || out.GetBody() != nil {
+		if out, err := ahead[0].wait(); err != nil || out.GetBody() != nil {
 			return out, err
 		}
+		window = nextWindow(window, ahead[0].bytes, time.Since(ahead[0].at))
+		ahead[0] = sentChunk{} // frees the chunk
 		ahead = ahead[1:]
 	}
 	return nil, nil
+}
+
+// sentChunk is a chunk in flight.
+type sentChunk struct {
+	bytes int // packed
+	at    time.Time
+	wait  func() (*musterv1.Outcome, error)
+}
+
+// nextWindow returns how many chunks may be in flight after one was committed. The nodes write the
+// chunks in flight together, so more of them cost less. But on a slow network or disk, they would
+// delay reports and exceed the timeout of a Raft message. Small chunks would share an entry, and
+// readers of the state would wait for all of them.
+func nextWindow(window, chunkBytes int, took time.Duration) int {
+	if chunkBytes < maxChunk/2 || took > quickCommit {
+		return max(window-1, maxChunksAhead)
+	}
+	return min(window+1, maxLargeChunksAhead)
 }
 
 // abort aborts a staged restore. If that fails, the restore times out in the state.

@@ -2,8 +2,12 @@ package system
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -74,6 +78,47 @@ func TestRestore_ChunksInFlight(t *testing.T) {
 			require.GreaterOrEqual(t, empty, fsm.RestoreSteps(manyMembers), "all records are checked before the commit")
 			require.Equal(t, uint32(manyMembers), out.GetRestore().GetProcs())
 		})
+	}
+}
+
+// TestStage_Window: many chunks are in flight only if they are large, and are committed quickly.
+func TestStage_Window(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		bytes       int
+		commit      time.Duration
+		maxInFlight int
+	}{
+		{"large and quick", maxChunk, time.Millisecond, maxLargeChunksAhead},
+		{"large and slow", maxChunk, time.Second, maxChunksAhead},
+		{"small", maxChunk / 4, time.Millisecond, maxChunksAhead},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			term := &slowTerm{commit: c.commit}
+			file := &upload{chunks: slices.Repeat([][]byte{make([]byte, c.bytes)}, 100)}
+			out, err := stage(t.Context(), term, nil, nil, file)
+			require.NoError(t, err)
+			require.Nil(t, out)
+			require.Equal(t, c.maxInFlight, term.maxInFlight, c.name)
+			require.Zero(t, term.inFlight)
+		})
+	}
+}
+
+// slowTerm accepts each command after a delay.
+type slowTerm struct {
+	Term
+	commit                time.Duration
+	inFlight, maxInFlight int
+}
+
+func (s *slowTerm) Submit(context.Context, *musterv1.Command) (wait func() (*musterv1.Outcome, error)) {
+	s.inFlight++
+	s.maxInFlight = max(s.maxInFlight, s.inFlight)
+	return func() (*musterv1.Outcome, error) {
+		time.Sleep(s.commit)
+		s.inFlight--
+		return &musterv1.Outcome{}, nil
 	}
 }
 
