@@ -120,7 +120,7 @@ func (t *Term) proposalsInFlight() (n int) {
 	return n
 }
 
-// ordinaryInFlight counts the entries in flight that have no chunk of a restore. Called with mu held.
+// ordinaryInFlight counts the entries in flight without a chunk of a restore. Called with mu held.
 func (t *Term) ordinaryInFlight() (n int) {
 	for _, p := range t.pending {
 		if !p.hasChunk {
