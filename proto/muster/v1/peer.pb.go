@@ -446,11 +446,11 @@ type PeerLog struct {
 	// Server ids of the voters in the latest configuration.
 	Voters []string `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
 	// Raft index of an entry that the node knows to be committed; 0 from v1.5.0.
-	CommittedIndex uint64 `protobuf:"varint,5,opt,name=committed_index,json=committedIndex,proto3" json:"committed_index,omitempty"`
+	CommittedIndex uint64 `protobuf:"varint,700,opt,name=committed_index,json=committedIndex,proto3" json:"committed_index,omitempty"`
 	// Raft term of that entry.
-	CommittedTerm uint64 `protobuf:"varint,6,opt,name=committed_term,json=committedTerm,proto3" json:"committed_term,omitempty"`
+	CommittedTerm uint64 `protobuf:"varint,701,opt,name=committed_term,json=committedTerm,proto3" json:"committed_term,omitempty"`
 	// Server ids of the voters as of that entry, and of each later configuration that it has seen.
-	Electorate    []string `protobuf:"bytes,7,rep,name=electorate,proto3" json:"electorate,omitempty"`
+	Electorate    []string `protobuf:"bytes,702,rep,name=electorate,proto3" json:"electorate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -695,17 +695,17 @@ const file_muster_v1_peer_proto_rawDesc = "" +
 	"\vFILES_SOUND\x10\x01\x12\x12\n" +
 	"\x0eFILES_IN_DOUBT\x10\x02\x12\x11\n" +
 	"\rFILES_DAMAGED\x10\x03\x12\x13\n" +
-	"\x0fFILES_SET_ASIDE\x10\x04\"\xe1\x01\n" +
+	"\x0fFILES_SET_ASIDE\x10\x04\"\xe4\x01\n" +
 	"\aPeerLog\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1b\n" +
 	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x16\n" +
-	"\x06voters\x18\x04 \x03(\tR\x06voters\x12'\n" +
-	"\x0fcommitted_index\x18\x05 \x01(\x04R\x0ecommittedIndex\x12%\n" +
-	"\x0ecommitted_term\x18\x06 \x01(\x04R\rcommittedTerm\x12\x1e\n" +
+	"\x06voters\x18\x04 \x03(\tR\x06voters\x12(\n" +
+	"\x0fcommitted_index\x18\xbc\x05 \x01(\x04R\x0ecommittedIndex\x12&\n" +
+	"\x0ecommitted_term\x18\xbd\x05 \x01(\x04R\rcommittedTerm\x12\x1f\n" +
 	"\n" +
-	"electorate\x18\a \x03(\tR\n" +
+	"electorate\x18\xbe\x05 \x03(\tR\n" +
 	"electorate\";\n" +
 	"\vPeerAddress\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
