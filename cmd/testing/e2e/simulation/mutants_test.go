@@ -35,16 +35,14 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 		"return m.lease, m.client.now().Before(m.lease)", "return m.lease.Add(time.Hour), true",
 	}},
 	{"a write is acknowledged before it is synced", "raft-commit,raft-leader,raft-author", "raftnode/storage/log.go", []string{
-		"func() error { return s.LogStore.StoreLogs(logs) }",
-		`func() error {
-			synced := make(chan error, 1)
-			go func() { synced <- s.LogStore.StoreLogs(logs) }()
-			select {
-			case err := <-synced:
-				return err
-			case <-time.After(10 * time.Millisecond):
-				return nil
-			}
+		"return s.LogStore.StoreLogs(logs)",
+		`synced := make(chan error, 1)
+		go func() { synced <- s.LogStore.StoreLogs(logs) }()
+		select {
+		case err := <-synced:
+			return err
+		case <-time.After(10 * time.Millisecond):
+			return nil
 		}`,
 		"err := s.closeGap(logs)", "err := s.closeGap(nil)",
 	}},
