@@ -1,6 +1,7 @@
 package process
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -10,12 +11,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/scratch"
 	"muster/cmd/testing/need"
 	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode/storage"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -97,6 +100,21 @@ func archivedWork(t *testing.T, c *Cluster, dir string) (all []teamWork) {
 	return all
 }
 
+// awaitNextMillisecond waits until the clock of the state has advanced by that much. An account
+// counts whole milliseconds of that clock, and a restore shifts its mark by a fraction of one. So
+// until the next log entry, a running world's account may be 1 ms below that in the file.
+func awaitNextMillisecond(c *Cluster) {
+	clock := func() time.Duration {
+		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+		defer cancel()
+		view, err := c.client.Cluster().View(ctx, &musterv1.ViewRequest{})
+		require.NoError(c.t, err)
+		return time.Duration(view.GetClockNs())
+	}
+	began := clock()
+	c.Eventually("a later cluster time", func() bool { return clock() >= began+time.Millisecond })
+}
+
 // startArchivedHost starts the host of the servers' archives, with an empty state directory.
 func startArchivedHost(t *testing.T, c *Cluster) *Program {
 	agent, _ := startHost(t, c, "machine-a", append([]string{"--secret-file", c.access.SecretFile, "--keep", "100ms", "--take-over"}, teamHost...)...)
@@ -176,6 +194,7 @@ func TestFormats_OfAllReleases(t *testing.T) {
 			run("world", "delete", "snapshot-ended")
 			run("state", "restore", saved, "--yes")
 			run("state", "diff", saved)
+			awaitNextMillisecond(c)
 			require.Regexp(t, `log-live +Live`, run("world", "list"))
 			require.Contains(t, run("explain", "snapshot-ended"), "exited with code 17")
 			if work := archivedWork(t, c, teams); len(work) > 0 {
