@@ -158,8 +158,9 @@ type FileReader struct {
 	sum          recordSum
 	offset, next int64 // where the last frame and the next frame begin
 	// buffer takes the body of every frame. If it is nil, each body gets its own memory, since a
-	// caller outside this package may keep the body.
-	buffer []byte
+	// caller outside this package may keep the body. A slice would make FileReader incomparable,
+	// and released programs may compare it.
+	buffer *[]byte
 }
 
 // NewFileReader reads a state file up to its first record. It refuses a format that this binary
@@ -257,10 +258,7 @@ func (f *FileReader) readFrame() ([]byte, error) {
 			ErrStateFile, n, maxRecord)
 	}
 	f.next += int64(len(head)) + int64(n)
-	body := slices.Grow(f.buffer[:0], int(n))[:n]
-	if f.buffer != nil {
-		f.buffer = body
-	}
+	body := f.allocate(int(n))
 	if _, err := io.ReadFull(f.r, body); err != nil {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, noEOF(err))
 	}
@@ -268,6 +266,15 @@ func (f *FileReader) readFrame() ([]byte, error) {
 		return nil, fmt.Errorf("%w: a record does not match its checksum: the file was altered", ErrStateFile)
 	}
 	return body, nil
+}
+
+// allocate returns the memory for the body of a frame.
+func (f *FileReader) allocate(size int) []byte {
+	if f.buffer == nil {
+		return make([]byte, size)
+	}
+	*f.buffer = slices.Grow((*f.buffer)[:0], size)[:size]
+	return *f.buffer
 }
 
 // noEOF replaces io.EOF, which the callers of Next would mistake for the end of a complete file.

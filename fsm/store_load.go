@@ -36,7 +36,7 @@ func Decode(r io.Reader) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.buffer = []byte{} // The loader copies what it keeps.
+	f.buffer = new([]byte) // The loader copies what it keeps.
 	return f.Decode(func([]byte) error { return nil })
 }
 
