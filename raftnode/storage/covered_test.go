@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -101,6 +103,41 @@ func TestCovered_DamageInTheLastWriteIsNoTornWrite(t *testing.T) {
 	dir := coveredDir(t, WAL, raft.SnapshotMeta{Index: 180, Term: 1})
 	spoilAt(t, dir, WAL, 170)
 	requireEnd(t, dir, WAL, 200, false)
+}
+
+// badDisk is a file that fails at some blocks, after it has returned what lies before them.
+type badDisk struct {
+	content   []byte
+	badBlocks []int
+}
+
+func (d badDisk) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := bytes.NewReader(d.content).ReadAt(b, offset)
+	for i := range n {
+		if slices.Contains(d.badBlocks, (int(offset)+i)/directBlock) {
+			return i, syscall.EIO
+		}
+	}
+	return n, err
+}
+
+func TestCovered_ReadsAroundBadBlocks(t *testing.T) {
+	t.Parallel()
+	disk := badDisk{content: bytes.Repeat([]byte("x"), 40*directBlock), badBlocks: []int{0, 1, 20}}
+	want := bytes.Clone(disk.content)
+	for _, block := range disk.badBlocks {
+		clear(want[block*directBlock:][:directBlock])
+	}
+	b, read, skippedTo, err := readAround(disk, len(disk.badBlocks))
+	require.NoError(t, err)
+	require.Equal(t, want, b)
+	require.Equal(t, len(want), read)
+	require.Equal(t, 21*directBlock, skippedTo)
+
+	for allowed := range len(disk.badBlocks) {
+		_, _, _, err := readAround(disk, allowed)
+		require.ErrorIs(t, err, syscall.EIO)
+	}
 }
 
 func TestCovered_NeedsAWholeRest(t *testing.T) {

@@ -41,6 +41,10 @@ func readSegmentAround(path string, badBlocks int) (b []byte, read, skippedTo in
 		return nil, 0, 0, err
 	}
 	defer f.Close()
+	return readAround(f, badBlocks)
+}
+
+func readAround(f io.ReaderAt, badBlocks int) (b []byte, read, skippedTo int, err error) {
 	block, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
 	for err == nil {
 		var n int
