@@ -47,6 +47,40 @@ func TestPrepare_DeletesOnlyAReplacedLog(t *testing.T) {
 	}
 }
 
+// A node without a log has stored a snapshot up to 60 and failed to load it. The next leader still
+// has its whole log, and sends that.
+func TestPrepare_AfterAppendsBesideASnapshotThatWasNotLoaded(t *testing.T) {
+	for name, test := range map[string]struct{ appended, wantFirst, wantLast uint64 }{
+		"they end before the snapshot": {appended: 50, wantFirst: 0, wantLast: 60},
+		"they go beyond it":            {appended: 70, wantFirst: 1, wantLast: 70},
+	} {
+		for _, kind := range []LogKind{Bolt, WAL} {
+			t.Run(name+", "+string(kind), func(t *testing.T) {
+				dir := t.TempDir()
+				s := newLog(t, dir, kind, 1)
+				require.NoError(t, s.cache.DeleteRange(1, 1))
+				sink, err := s.snapshots.Create(1, 60, 1, raft.Configuration{}, 1, nil)
+				require.NoError(t, err)
+				require.NoError(t, sink.Close())
+				var entries []*raft.Log
+				for index := uint64(1); index <= test.appended; index++ {
+					entries = append(entries, &raft.Log{Index: index, Term: 1, Data: []byte("entry")})
+				}
+				require.NoError(t, s.cache.StoreLogs(entries))
+				require.NoError(t, s.Close())
+
+				s = openNode(t, dir, kind)
+				require.NoError(t, s.Prepare(func(io.Reader) error { return nil }))
+				first, err := s.cache.FirstIndex()
+				require.NoError(t, err)
+				require.Equal(t, test.wantFirst, first)
+				require.NoError(t, s.Close())
+				requireEnd(t, dir, kind, test.wantLast, false)
+			})
+		}
+	}
+}
+
 type noReplayer struct{}
 
 func (noReplayer) Restore(io.ReadCloser) error { return nil }
