@@ -105,3 +105,29 @@ func TestElection_CandidateKeepsAnUncommittedConfiguration(t *testing.T) {
 		require.Len(t, old.Node.Status().Servers, 3)
 	})
 }
+
+// Only a deposed leader has the promotion of a spare, so it needs three votes of four. The next
+// leader reaches only the spare, and dies. If the spare had its entries, it would deny its vote.
+func TestElection_AfterALeaderHasReachedOnlyASpare(t *testing.T) {
+	withLateMessages(t, func(t *testing.T, c *lateCluster, old, next, third *member) {
+		spare := c.join("n4", old)
+		c.Eventually("the spare", func() bool { return len(spare.Node.Status().Servers) == 4 })
+		c.RequireConverged()
+		for _, m := range []*member{next, third, spare} {
+			c.hold(old, m, appends|preVoteRequests)
+		}
+		c.hold(next, old, appends)
+		c.hold(next, third, appends)
+		id := spare.Node.Status().ServerID
+		old.Node.Raft().AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, 0)
+		time.Sleep(time.Millisecond)
+		c.stand(next)
+		time.Sleep(raftnode.DefaultTimeout / 4)
+		require.Equal(t, raft.Leader, next.Node.Raft().State())
+
+		c.Network.Kill(next.Address)
+		c.releaseAll()
+		c.Kill(next.Name)
+		write(t, c.cluster, "after")
+	})
+}

@@ -122,6 +122,9 @@ var workaroundMutants = []mutant{
 	{"a server without a vote stands", "leader,members", "TestMembers_NonvoterDoesNotStand", edits{"peers/votes.go": {
 		"return slices.Contains(t.network.cfg.Voters(), string(t.LocalAddr()))", "return true",
 	}}},
+	{"a spare gets entries before the first commit", "", "TestElection_AfterALeaderHasReachedOnlyASpare", edits{"peers/votes.go": {
+		"return t.awaitCommit(anyIndex, req.Term)", "return nil",
+	}}},
 	{"a read counts earlier messages", "read,barrier", "", edits{"read.go": {
 		"last >= round", "last >= min(round, 0)",
 	}}},

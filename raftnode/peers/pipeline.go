@@ -96,7 +96,7 @@ func (p *pipeline) drain(stop <-chan struct{}) {
 // AppendEntries sends entries or a new commit index. Consumer returns the response. Raft calls it
 // from one goroutine, and ignores the future.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if err := p.transport.awaitDemotion(p.follower, req); err != nil {
+	if err := p.transport.holdBack(p.follower, req); err != nil {
 		return nil, err
 	}
 	if err := p.transport.checkLeading(req.Term); err != nil {

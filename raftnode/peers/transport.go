@@ -305,7 +305,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 	if len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 {
 		t.paceHeartbeat(string(id))
 	}
-	if err := t.awaitDemotion(id, req); err != nil {
+	if err := t.holdBack(id, req); err != nil {
 		return err
 	}
 	if err := t.checkLeading(req.Term); err != nil {

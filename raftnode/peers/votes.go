@@ -12,9 +12,10 @@ import (
 // In hashicorp/raft, a server refuses a candidate that its configuration does not list as a voter.
 // A server without a vote does not stand for election. If the leader dies during a change of the
 // voters, either may affect the server with the newest log. Then no candidate can win, even with a
-// majority (Ongaro's dissertation, 4.1 and 4.2.2). isNewVoter and awaitDemotion prevent that.
+// majority (Ongaro's dissertation, 4.1 and 4.2.2). isNewVoter, awaitDemotion and awaitFirstCommit
+// prevent that.
 
-// commitPollInterval separates two checks of whether a configuration is committed.
+// commitPollInterval separates two checks of whether an entry is committed.
 const commitPollInterval = time.Millisecond
 
 var errNoVote = errors.New("this server has no vote")
@@ -35,6 +36,29 @@ func (n *Network) isNewer(last position) bool {
 	return err != nil || cmp.Or(cmp.Compare(last.term, term), cmp.Compare(last.index, index)) > 0
 }
 
+// holdBack delays entries that could leave the newest log on a server without a vote.
+func (t *Transport) holdBack(receiver raft.ServerID, req *raft.AppendEntriesRequest) error {
+	if err := t.awaitFirstCommit(receiver, req); err != nil {
+		return err
+	}
+	return t.awaitDemotion(receiver, req)
+}
+
+// awaitFirstCommit delays uncommitted entries for a server without a vote, until the leader has
+// committed one in its term. An earlier leader may have begun to promote that server, and need its
+// vote. With a later term in its log, the server would deny that vote, and not stand itself.
+func (t *Transport) awaitFirstCommit(receiver raft.ServerID, req *raft.AppendEntriesRequest) error {
+	const anyIndex = 0
+	hasUncommitted := len(req.Entries) > 0 && req.Entries[len(req.Entries)-1].Index > req.LeaderCommitIndex
+	if !hasUncommitted || t.isCommitted(anyIndex, req.Term) {
+		return nil
+	}
+	if voters := t.network.cfg.Voters; voters == nil || slices.Contains(voters(), string(receiver)) {
+		return nil
+	}
+	return t.awaitCommit(anyIndex, req.Term)
+}
+
 // awaitDemotion delays an entry that leaves its receiver without a vote, until the leader has
 // applied it. Before the commit, which does not depend on it, the receiver may have to stand.
 func (t *Transport) awaitDemotion(receiver raft.ServerID, req *raft.AppendEntriesRequest) error {
@@ -53,13 +77,13 @@ func (t *Transport) awaitDemotion(receiver raft.ServerID, req *raft.AppendEntrie
 	return nil
 }
 
-// awaitCommit waits until a change of the members is committed, for at most rpcTimeout.
+// awaitCommit waits until isCommitted holds, for at most rpcTimeout.
 func (t *Transport) awaitCommit(index, term uint64) error {
 	deadline := time.Now().Add(rpcTimeout)
 	for !t.isCommitted(index, term) {
 		// A deposed leader sends heartbeats until this returns, which prevents an election.
 		if time.Now().After(deadline) || t.network.cfg.Leader() != t.network.cfg.Self.Name {
-			return errors.New("the change of the members is not committed yet")
+			return errors.New("the entries are not committed yet, and their receiver has no vote")
 		}
 		select {
 		case <-time.After(commitPollInterval):
