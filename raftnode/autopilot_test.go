@@ -3,8 +3,10 @@ package raftnode_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -282,4 +284,45 @@ func TestRemove_OrdersItsStepsByWhoIsAlive(t *testing.T) {
 			require.Equal(t, want, l.await(c, len(want)))
 		})
 	}
+}
+
+// deafConn loses what it receives while its flag is set.
+type deafConn struct {
+	net.Conn
+	isDeaf *atomic.Bool
+}
+
+func (c deafConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.isDeaf.Load() {
+		return 0, net.ErrClosed
+	}
+	return n, err
+}
+
+// The leader adds a third server, which misses the answer. It answers calls, and trails by few
+// entries, but accepts none. Then a fourth server joins.
+func TestAutopilot_PromotesNoServerThatHasNotJoined(t *testing.T) {
+	var isDeaf atomic.Bool
+	cfg := clusterConfig{Nodes: 2, Configure: func(rc *raftnode.Config) {
+		rc.Logger = logHook{hclog.NewNullLogger(), func(message string) {
+			if message == "updating configuration" {
+				isDeaf.Store(true)
+			}
+		}}
+		if dial := rc.Dial; rc.Name == "n3" {
+			rc.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+				conn, err := dial(ctx, address)
+				return deafConn{conn, &isDeaf}, err
+			}
+		}
+	}}
+	inCluster(t, cfg, func(t *testing.T, c *cluster) {
+		leader := c.Leader()
+		c.join("n3", leader)
+		c.Eventually("its entry", func() bool { return len(leader.Node.Status().Servers) == 3 })
+		c.join("n4", leader)
+		c.Eventually("a third voter", func() bool { return len(c.voters()) == 3 })
+		require.ElementsMatch(t, []string{"n1", "n2", "n4"}, c.voters())
+	})
 }

@@ -63,7 +63,6 @@ type diskProcess struct {
 	disk     *ledger.Disk   // nil until the store is open, and for a stand-in
 	unsynced unsynced
 	state    tally
-	received []raft.SnapshotMeta // stored, but not loaded: see storedSnapshot
 
 	hasFailedRead    bool
 	damagedMetaPages []byte // see damageOpenMetaPage
@@ -209,42 +208,11 @@ func (p *diskProcess) stored(change any) {
 	case diskhook.Deletion:
 		p.disk.DeleteEntries(c.First, c.Last)
 	case raft.SnapshotMeta:
-		p.storedSnapshot(c)
+		p.disk.StoreSnapshot(&ledger.Snapshot{Meta: c})
+		p.snapshotIndex = max(p.snapshotIndex, c.Index)
 	case diskhook.Value:
 		p.storedValue(c)
 	}
-}
-
-// storedSnapshot holds back a leader's snapshot until the process has loaded it. If that fails,
-// Raft does not confirm the snapshot, and goes on to vote and to append by the log that it had.
-func (p *diskProcess) storedSnapshot(meta raft.SnapshotMeta) {
-	p.snapshotIndex = max(p.snapshotIndex, meta.Index)
-	end := p.run.ledger.Entry(p.name, meta.Index, meta.Term)
-	if isOwn := p.disk.End().Extends(end); isOwn {
-		p.disk.StoreSnapshot(&ledger.Snapshot{Meta: meta})
-		return
-	}
-	p.run.note("%s receives a snapshot up to %v", p.name, end)
-	p.received = append(p.received, meta)
-}
-
-// load replaces the state, and shows the ledger the received snapshots that it covers.
-func (p *diskProcess) load(state tally) {
-	p.run.mu.Lock()
-	defer p.run.mu.Unlock()
-	p.state = state
-	if !p.isAlive() {
-		return
-	}
-	var later []raft.SnapshotMeta
-	for _, meta := range p.received {
-		if end := p.run.ledger.Entry(p.name, meta.Index, meta.Term); end.LastCommand > state.Index {
-			later = append(later, meta)
-			continue
-		}
-		p.disk.StoreSnapshot(&ledger.Snapshot{Meta: meta})
-	}
-	p.received = later
 }
 
 func (p *diskProcess) storedValue(v diskhook.Value) {
@@ -400,7 +368,7 @@ func (p *diskProcess) Freeze() (raftnode.Frozen, error) { return p.state, nil }
 
 func (p *diskProcess) Decode(r io.Reader) (func(), error) {
 	state, err := decodeTally(r)
-	return func() { p.load(state) }, err
+	return func() { p.state = state }, err
 }
 
 // diskLogger adds the log of a process to the trace.

@@ -125,6 +125,9 @@ var workaroundMutants = []mutant{
 	{"a spare gets entries before the first commit", "", "TestElection_AfterALeaderHasReachedOnlyASpare", edits{"peers/votes.go": {
 		"return t.awaitCommit(anyIndex, req.Term)", "return nil",
 	}}},
+	{"a server that has not joined gets a vote", "", "TestAutopilot_PromotesNoServerThatHasNotJoined", edits{"survey.go": {
+		`w.GetClusterId() != ""`, "true",
+	}}},
 	{"a read counts earlier messages", "read,barrier", "", edits{"read.go": {
 		"last >= round", "last >= min(round, 0)",
 	}}},

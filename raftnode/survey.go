@@ -61,6 +61,10 @@ func (n *Node) condition(ctx context.Context, id string) (live, works bool) {
 	if err != nil || w.GetServerId() != id {
 		return false, false
 	}
+	// A server that has missed the answer to its join refuses Raft's messages.
+	if hasJoined := w.GetClusterId() != ""; !hasJoined {
+		return false, false
+	}
 	live = !w.GetImpaired() || w.GetLastIndex() >= committed
 	if w.GetFiles() == musterv1.PeerWelcome_FILES_IN_DOUBT { // The removal of a dead voter, which needs it, ends its doubt.
 		lag, _ := n.network.Lag(id)
