@@ -187,6 +187,7 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("decode the snapshot at index %d: %w", index, err)
 	}
+	storage.SnapshotLoaded(r)
 	a.snapshotTurn <- struct{}{}
 	defer func() { <-a.snapshotTurn }()
 	a.restores.Add(1)

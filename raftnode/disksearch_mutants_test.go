@@ -117,6 +117,9 @@ var diskMutants = []mutant{
 	{"an unreadable entry counts as absent", "deletion,log", "TestSnapshot_OfAnUnreadableEntryIsRefused", edits{
 		"peers/snapshots.go": {"errors.Is(err, raft.ErrLogNotFound)", "err != nil"},
 	}},
+	{"a snapshot counts although it was not loaded", "", "TestSnapshot_CountsOnlyWhenItIsLoaded", edits{
+		"storage/received.go": {"s.snapshots.expected.Store(index)", ""},
+	}},
 	{"a node that waits for a repair never looks again", "progress", "TestRepair_EndsWhenTheFilesAreIntactAgain", edits{
 		"repair.go": withFalse("!isGranted && began.After(nextCheck)"),
 	}},

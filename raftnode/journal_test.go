@@ -25,9 +25,10 @@ type journal struct {
 	entries []int    // number of commands in each entry, without TermStarts
 	starts  int      // number of TermStarts
 
-	decoded func() // called by Decode
-	unknown string // a text that this version does not know; empty: it knows all
-	corrupt string // what faulty memory adds to the state
+	decoded func()      // called by Decode
+	refuses func() bool // whether Decode fails; may be nil
+	unknown string      // a text that this version does not know; empty: it knows all
+	corrupt string      // what faulty memory adds to the state
 }
 
 var errUnknownCommand = errors.New("unknown command")
@@ -73,6 +74,9 @@ func (j *journal) Decode(r io.Reader) (func(), error) {
 	var lines []string
 	if err := json.NewDecoder(r).Decode(&lines); err != nil {
 		return nil, err
+	}
+	if j.refuses != nil && j.refuses() {
+		return nil, errUnknownCommand
 	}
 	if j.decoded != nil {
 		j.decoded()

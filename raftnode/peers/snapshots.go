@@ -39,7 +39,8 @@ func (t *Transport) deliverSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest
 		go t.confirmSnapshot(rpc, heartbeat)
 		return
 	}
-	installed := t.callRaft(rpc)
+	var installed raft.RPCResponse
+	t.network.cfg.Storage.Receive(q.LastLogIndex, func() { installed = t.callRaft(rpc) })
 	rpc.Respond(installed.Response, installed.Error)
 }
 

@@ -47,8 +47,8 @@ func TestPrepare_DeletesOnlyAReplacedLog(t *testing.T) {
 	}
 }
 
-// A node without a log has stored a snapshot up to 60 and failed to load it. The next leader still
-// has its whole log, and sends that.
+// A node without a log has failed to load a snapshot up to 60, and a power cut has undone its
+// removal. Meanwhile the next leader has sent its whole log.
 func TestPrepare_AfterAppendsBesideASnapshotThatWasNotLoaded(t *testing.T) {
 	for name, test := range map[string]struct{ appended, wantFirst, wantLast uint64 }{
 		"they end before the snapshot": {appended: 50, wantFirst: 0, wantLast: 60},

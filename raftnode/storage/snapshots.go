@@ -49,6 +49,9 @@ type snapshotStore struct {
 	createdAt    time.Time
 	// listed has the complete snapshots in dir, newest first. It is replaced with mu held.
 	listed atomic.Pointer[[]raft.SnapshotMeta]
+
+	expected atomic.Uint64 // the index of a snapshot that a leader is sending, or 0
+	received sync.Map      // the descriptions of such snapshots by id, until Raft opens them
 }
 
 func openSnapshots(dir string) (*snapshotStore, error) {
@@ -100,6 +103,7 @@ func (s *snapshotStore) add(meta raft.SnapshotMeta) {
 	s.files.recordSnapshot(meta.Index)
 	oldestKept := listed[min(len(listed), keptSnapshots)-1]
 	s.drop(func(m raft.SnapshotMeta) bool { return newestFirst(m, oldestKept) > 0 })
+	s.completed(meta.Index, meta.Size)
 }
 
 // drop removes snapshots. After a failure, the next call removes the rest.
@@ -177,6 +181,7 @@ func (s *snapshotStore) create(m raft.SnapshotMeta, t raft.Transport) (raft.Snap
 	}
 	m.ID, m.Size = sink.ID(), 0
 	w := &snapshotSink{SnapshotSink: sink, store: s, meta: m}
+	w.isReceived = m.Index > 0 && m.Index == s.expected.Load()
 	if s.dir != "" {
 		s.writing[sink.ID()] = struct{}{}
 		w.file, _ = os.OpenFile(filepath.Join(s.dir, sink.ID()+partialSuffix, stateFile), os.O_WRONLY, 0)
@@ -194,6 +199,9 @@ func (s *snapshotStore) removePartial() error {
 
 // Open returns a snapshot whose reader SnapshotIndex recognizes.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if meta, isReceived := s.received.LoadAndDelete(id); isReceived {
+		return s.openReceived(meta.(raft.SnapshotMeta))
+	}
 	open := s.SnapshotStore.Open
 	if s.files != nil {
 		open = s.openFiles
@@ -217,11 +225,16 @@ func (s *snapshotStore) openFiles(id string) (*raft.SnapshotMeta, io.ReadCloser,
 	case err == nil && !isListed:
 		return nil, nil, errors.Join(fmt.Errorf("snapshot %s is outdated or damaged", id), r.Close())
 	case err != nil && isListed:
-		return &meta, nil, s.noteRead(id, cmp.Or(checkSnapshot(s.files.dir, meta, unpaced), err)) // Raft's errors have no type.
+		return &meta, nil, s.noteRead(id, s.explainFailedOpen(meta, err))
 	case err == nil:
 		r = &notingReader{ReadCloser: r, note: func(err error) error { return s.noteRead(id, err) }}
 	}
 	return &meta, r, err
+}
+
+// explainFailedOpen prefers the damage that a check finds, since Raft's errors have no type.
+func (s *snapshotStore) explainFailedOpen(meta raft.SnapshotMeta, err error) error {
+	return cmp.Or(checkSnapshot(s.files.dir, meta, unpaced), err)
 }
 
 // noteRead reports a failed read of the newest snapshot as damage, even if the next read would
@@ -260,9 +273,10 @@ func (s *snapshotStore) completed(index uint64, bytes int64) {
 // snapshotSink is a snapshot in progress.
 type snapshotSink struct {
 	raft.SnapshotSink
-	store    *snapshotStore
-	meta     raft.SnapshotMeta
-	hasEnded bool
+	store      *snapshotStore
+	meta       raft.SnapshotMeta
+	hasEnded   bool
+	isReceived bool // from a leader: see Store.Receive
 	// file is a second handle of the state file, to free its space. Raft leaks its own after an error.
 	file *os.File
 }
@@ -285,10 +299,13 @@ func (s *snapshotSink) Close() error {
 		}
 	}
 	err := s.SnapshotSink.Close()
-	if err == nil && hasFiles {
+	switch {
+	case err != nil:
+	case s.isReceived:
+		s.store.received.Store(s.ID(), s.meta)
+	case hasFiles:
 		s.store.add(s.meta)
-	}
-	if err == nil {
+	default:
 		s.store.completed(s.meta.Index, s.meta.Size)
 	}
 	return s.end(err)
@@ -330,15 +347,18 @@ type snapshotReader struct {
 func SnapshotIndex(r io.ReadCloser) uint64 { return SnapshotMeta(r).Index }
 
 // SnapshotMeta returns the description of a snapshot that Raft has opened; zero for another reader.
-func SnapshotMeta(r io.ReadCloser) raft.SnapshotMeta {
+func SnapshotMeta(r io.ReadCloser) raft.SnapshotMeta { return unwrapSnapshot(r).meta }
+
+// unwrapSnapshot returns the zero value for a reader that Open has not returned.
+func unwrapSnapshot(r io.ReadCloser) snapshotReader {
 	for {
 		switch s := r.(type) {
 		case *snapshotReader:
-			return s.meta
+			return *s
 		case raft.ReadCloserWrapper:
 			r = s.WrappedReadCloser()
 		default:
-			return raft.SnapshotMeta{}
+			return snapshotReader{}
 		}
 	}
 }
