@@ -226,11 +226,22 @@ func (p *diskProcess) hasLostOwnCommit(before *ledger.Entry) bool {
 			disk := p.run.disks[s.id]
 			return disk != nil && before.Members[s.id] && disk.End().Members[s.id] && disk.End().Extends(e)
 		})
-		if !isWithVoter && (e.Members.HasMajority(isSelf) || e.Previous.Members.HasMajority(isSelf)) {
+		wasAlone := e.Members.HasMajority(isSelf) || e.Previous.Members.HasMajority(isSelf)
+		// If the log that is left names no other voter, it must take a spare's copy for committed.
+		seemsAlone := p.disk.End().Members.HasMajority(isSelf) && p.run.isStored(e)
+		if !isWithVoter && (wasAlone || seemsAlone) {
 			return true
 		}
 	}
 	return false
+}
+
+// isStored reports whether any server has an entry. The caller holds mu.
+func (r *diskRun) isStored(e *ledger.Entry) bool {
+	return slices.ContainsFunc(r.servers, func(s *diskServer) bool {
+		disk := r.disks[s.id]
+		return disk != nil && disk.End().Extends(e)
+	})
 }
 
 // concludeLoss ends the seed of a voter that has lost such an entry. A silent spare blocks nobody,
