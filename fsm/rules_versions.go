@@ -66,6 +66,22 @@ const (
 	latePartsCloseHosts = version7
 	// Before, each place got its GPUs by itself, and kept them if their positions came later.
 	placesAreRegrouped = version7
+	// Before, a job's record had what its first role asked for, and no time for each attempt.
+	grantsAreRecorded = version7
+	// Before, a job could get a GPU and the defaults of a CPU job, and again kept a batch job's.
+	defaultsSuitEveryKind = version7
+	// Before, a request cordoned, drained or opened only one host.
+	hostListsAreAtomic = version7
+	// Before, a planned drain replaced the reason of a cordon, and an uncordon left its author.
+	cordonsKeepTheirReason = version7
+	// Before, the event of a restart had neither its scope nor its cause.
+	restartsSayTheirCause = version7
+	// Before, a member reported only changes of its actors, which a restore could undo.
+	membersReportActorState = version7
+	// Before, the start timeout evicted a world whose ranks had all started, if one failed at once.
+	startedWorldsHaveNoStartTimeout = version7
+	// Before, again undid the updates of a world that had dependencies.
+	againKeepsUpdates = version7
 )
 
 // The gates of version 6, which is released and closed.
