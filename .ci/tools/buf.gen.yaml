@@ -1,4 +1,4 @@
-# Both plugins are built from the pinned modfile beside this file and found on PATH; see the Makefile.
+# Both plugins are built from the pinned modfile beside this file and found on PATH; see .ci/tools.mk.
 version: v2
 plugins:
   - local: protoc-gen-go
