@@ -43,7 +43,7 @@ for platform; do
 	dir=$work/$name
 	mkdir -p "$dir/completions"
 	: >"$work/keeper"
-	parts=(LICENSE README.md deploy/drill.py deploy/docs deploy/container deploy/kubernetes deploy/monitoring 'proto/*.proto' '.github/*.md')
+	parts=(LICENSE README.md deploy/CHANGELOG.md deploy/drill.py deploy/docs deploy/container deploy/kubernetes deploy/monitoring 'proto/*.proto' '.github/*.md')
 	if [[ $GOOS == linux ]]; then
 		go build -tags alone -trimpath -ldflags "-s -w" -o "$work/keeper" ./cmd/keeper
 		parts+=(deploy/systemd deploy/examples)

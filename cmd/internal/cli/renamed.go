@@ -25,7 +25,7 @@ type formerName struct {
 	advice string
 }
 
-// formerNames is also in deploy/docs/reference/releases.md.
+// formerNames is also in deploy/CHANGELOG.md.
 var formerNames = []formerName{
 	{command: "stop", flag: "proc-timeout", aliasOf: "grace"},
 	{command: "world create", flag: "proc-timeout", aliasOf: "grace"},

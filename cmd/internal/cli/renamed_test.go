@@ -19,10 +19,10 @@ import (
 	"muster/cmd/internal/cli/base"
 )
 
-// renamedRows returns the former names in releases.md, each with the last cell of its row. In a row
+// renamedRows returns the former names in CHANGELOG.md, each with the last cell of its row. In a row
 // with several names, a bare flag belongs to the command of the first.
 func renamedRows(t *testing.T) (working, gone map[string]string) {
-	page, err := os.ReadFile("../../../deploy/docs/reference/releases.md")
+	page, err := os.ReadFile("../../../deploy/CHANGELOG.md")
 	require.NoError(t, err)
 	rows := map[string]map[string]string{"yes": {}, "no": {}}
 	for _, m := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\| (yes|no) \\| (.+) \\|$").FindAllStringSubmatch(string(page), -1) {

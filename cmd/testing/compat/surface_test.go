@@ -48,7 +48,7 @@ var guards = []guard{
 func (g guard) file(release string) string { return filepath.Join(releasesDir, release, g.name+".txt") }
 
 // corrected has the right result for a released entry that was wrong. The guard requires that one
-// instead. Each must be named in deploy/docs/reference/releases.md.
+// instead. Each must be named in the release notes.
 var corrected = map[string]string{
 	"srun: it is in no job: 1": "srun: it is in no job: 0", // as under Slurm, it gets one and runs its program
 }
