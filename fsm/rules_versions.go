@@ -76,6 +76,10 @@ const (
 	cordonsKeepTheirReason = version7
 	// Before, the event of a restart had neither its scope nor its cause.
 	restartsSayTheirCause = version7
+	// Before, an outbox did not record which recipients had got a mail.
+	outboxesTrackRecipients = version7
+	// Before, lost mail counted as events that a receiver had missed.
+	lostMailHasOwnCount = version7
 	// Before, a member reported only changes of its actors, which a restore could undo.
 	membersReportActorState = version7
 	// Before, the start timeout evicted a world whose ranks had all started, if one failed at once.

@@ -1883,7 +1883,9 @@ type Notified struct {
 	// Why it has not got them.
 	Cause string `protobuf:"bytes,242,opt,name=cause,proto3" json:"cause,omitempty"`
 	// This concerns the Outbox of the world or job. The position is an Outbox.Item.number.
-	Mail          bool `protobuf:"varint,600,opt,name=mail,proto3" json:"mail,omitempty"`
+	Mail bool `protobuf:"varint,600,opt,name=mail,proto3" json:"mail,omitempty"`
+	// With `mail`: the recipients that this concerns, as in Outbox.Item.served; 0 = all.
+	Served        uint32 `protobuf:"varint,700,opt,name=served,proto3" json:"served,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1958,6 +1960,13 @@ func (x *Notified) GetMail() bool {
 		return x.Mail
 	}
 	return false
+}
+
+func (x *Notified) GetServed() uint32 {
+	if x != nil {
+		return x.Served
+	}
+	return 0
 }
 
 // BrakeChange reports how many agents are silent when that may change the mass-expiry brake. It is
@@ -2832,7 +2841,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06orders\x18\x01 \x03(\v2\x17.muster.v1.OverdueOrderR\x06orders\"L\n" +
 	"\fOverdueOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
-	"\x05order\x18\x02 \x01(\x04R\x05order\"\xa2\x01\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\"\xbb\x01\n" +
 	"\bNotified\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2841,7 +2850,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\askipped\x18\xf0\x01 \x01(\bR\askipped\x12\x13\n" +
 	"\x04lost\x18\xf1\x01 \x01(\x04R\x04lost\x12\x15\n" +
 	"\x05cause\x18\xf2\x01 \x01(\tR\x05cause\x12\x13\n" +
-	"\x04mail\x18\xd8\x04 \x01(\bR\x04mail\"e\n" +
+	"\x04mail\x18\xd8\x04 \x01(\bR\x04mail\x12\x17\n" +
+	"\x06served\x18\xbc\x05 \x01(\rR\x06served\"e\n" +
 	"\vBrakeChange\x12&\n" +
 	"\x02to\x18\x01 \x01(\x0e2\x16.muster.v1.Brake.StateR\x02to\x12\x16\n" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +

@@ -1626,7 +1626,9 @@ type CoreRecord struct {
 	// Number of events up to `notified` that were skipped since the receiver last accepted a post.
 	NotifySkipped uint64 `protobuf:"varint,240,opt,name=notify_skipped,json=notifySkipped,proto3" json:"notify_skipped,omitempty"`
 	// Absent = all receivers have got their events, or still can.
-	NotifyLoss    *NotifyLoss `protobuf:"bytes,241,opt,name=notify_loss,json=notifyLoss,proto3" json:"notify_loss,omitempty"`
+	NotifyLoss *NotifyLoss `protobuf:"bytes,241,opt,name=notify_loss,json=notifyLoss,proto3" json:"notify_loss,omitempty"`
+	// The same for mail: `events` counts mails, and `world` names the job. Absent = none was lost.
+	MailLoss      *NotifyLoss `protobuf:"bytes,700,opt,name=mail_loss,json=mailLoss,proto3" json:"mail_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1853,6 +1855,13 @@ func (x *CoreRecord) GetNotifySkipped() uint64 {
 func (x *CoreRecord) GetNotifyLoss() *NotifyLoss {
 	if x != nil {
 		return x.NotifyLoss
+	}
+	return nil
+}
+
+func (x *CoreRecord) GetMailLoss() *NotifyLoss {
+	if x != nil {
+		return x.MailLoss
 	}
 	return nil
 }
@@ -4962,9 +4971,13 @@ type Outbox_Item struct {
 	// Its reason.
 	Occasion Mail_Occasion `protobuf:"varint,1,opt,name=occasion,proto3,enum=muster.v1.Mail_Occasion" json:"occasion,omitempty"`
 	// Number of the event that has caused it.
-	Number        uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	// The recipients that have got it, or were given up. Bit i stands for Mail.to[i].
+	Served uint32 `protobuf:"varint,700,opt,name=served,proto3" json:"served,omitempty"`
+	// The job has reached its time limit, and has not ended there.
+	RequeuedAtLimit bool `protobuf:"varint,701,opt,name=requeued_at_limit,json=requeuedAtLimit,proto3" json:"requeued_at_limit,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Outbox_Item) Reset() {
@@ -5009,6 +5022,20 @@ func (x *Outbox_Item) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Outbox_Item) GetServed() uint32 {
+	if x != nil {
+		return x.Served
+	}
+	return 0
+}
+
+func (x *Outbox_Item) GetRequeuedAtLimit() bool {
+	if x != nil {
+		return x.RequeuedAtLimit
+	}
+	return false
 }
 
 // Submitted is the owner's choice for the spec's fields that a default or a grant can change.
@@ -5405,7 +5432,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aarchive\x18\x02 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\x12\x1c\n" +
 	"\tuploaders\x18\x03 \x03(\tR\tuploaders\x12\x17\n" +
 	"\aused_ns\x18\x04 \x01(\x03R\x06usedNs\x12\x1a\n" +
-	"\breleased\x18\x05 \x01(\bR\breleased\"\xa2\b\n" +
+	"\breleased\x18\x05 \x01(\bR\breleased\"\xd7\b\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -5443,20 +5470,23 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"placeAgain\x12&\n" +
 	"\x0enotify_skipped\x18\xf0\x01 \x01(\x04R\rnotifySkipped\x127\n" +
 	"\vnotify_loss\x18\xf1\x01 \x01(\v2\x15.muster.v1.NotifyLossR\n" +
-	"notifyLoss\"i\n" +
+	"notifyLoss\x123\n" +
+	"\tmail_loss\x18\xbc\x05 \x01(\v2\x15.muster.v1.NotifyLossR\bmailLoss\"i\n" +
 	"\n" +
 	"NotifyLoss\x12\x16\n" +
 	"\x06events\x18\x01 \x01(\x04R\x06events\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x17\n" +
-	"\awall_ms\x18\x04 \x01(\x03R\x06wallMs\"\xc4\x01\n" +
+	"\awall_ms\x18\x04 \x01(\x03R\x06wallMs\"\x8b\x02\n" +
 	"\x06Outbox\x12,\n" +
 	"\x05items\x18\x01 \x03(\v2\x16.muster.v1.Outbox.ItemR\x05items\x12\x1b\n" +
 	"\thas_begun\x18\x02 \x01(\bR\bhasBegun\x12\x19\n" +
-	"\bhas_hung\x18\x03 \x01(\bR\ahasHung\x1aT\n" +
+	"\bhas_hung\x18\x03 \x01(\bR\ahasHung\x1a\x9a\x01\n" +
 	"\x04Item\x124\n" +
 	"\boccasion\x18\x01 \x01(\x0e2\x18.muster.v1.Mail.OccasionR\boccasion\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\xf1\x01\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x17\n" +
+	"\x06served\x18\xbc\x05 \x01(\rR\x06served\x12+\n" +
+	"\x11requeued_at_limit\x18\xbd\x05 \x01(\bR\x0frequeuedAtLimit\"\xf1\x01\n" +
 	"\aBacklog\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -5855,110 +5885,111 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Exit)(nil),                  // 78: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	12, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	42, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	16, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	26, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	26, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	27, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	28, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	16, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	29, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	43, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	44, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	25, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	45, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	43, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	46, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	22, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	47, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	48, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	15, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	11, // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	49, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
-	8,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
-	10, // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
-	6,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	50, // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
-	51, // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
-	52, // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	53, // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	53, // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	31, // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	35, // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	54, // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	7,  // 32: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	33, // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	34, // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	9,  // 35: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	55, // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	36, // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
-	14, // 38: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
-	37, // 39: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	56, // 40: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	57, // 41: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	58, // 42: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	59, // 43: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	60, // 44: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	13, // 45: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	38, // 46: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
-	43, // 47: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	61, // 48: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	62, // 49: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	63, // 50: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	53, // 51: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	54, // 52: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	54, // 53: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	53, // 54: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	23, // 55: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	64, // 56: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	21, // 57: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	19, // 58: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	65, // 59: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	20, // 60: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	66, // 61: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	7,  // 62: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,  // 63: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	54, // 64: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	55, // 65: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	18, // 66: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	39, // 67: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	67, // 68: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	30, // 69: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
-	14, // 70: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
-	17, // 71: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
-	1,  // 72: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	40, // 73: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	68, // 74: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	69, // 75: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	70, // 76: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	63, // 77: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	71, // 78: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	72, // 79: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	62, // 80: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	73, // 81: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	74, // 82: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	24, // 83: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	70, // 84: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	70, // 85: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	50, // 86: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	50, // 87: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,  // 88: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	41, // 89: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	32, // 90: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	21, // 91: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	54, // 92: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	62, // 93: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	75, // 94: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
-	76, // 95: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	72, // 96: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	77, // 97: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	78, // 98: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	99, // [99:99] is the sub-list for method output_type
-	99, // [99:99] is the sub-list for method input_type
-	99, // [99:99] is the sub-list for extension type_name
-	99, // [99:99] is the sub-list for extension extendee
-	0,  // [0:99] is the sub-list for field type_name
+	12,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	42,  // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	16,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	26,  // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	26,  // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	27,  // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	28,  // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	16,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	29,  // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	43,  // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	44,  // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	25,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	45,  // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	43,  // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	46,  // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	22,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	47,  // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	48,  // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	15,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	11,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	49,  // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	8,   // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
+	10,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
+	6,   // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
+	50,  // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
+	51,  // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
+	52,  // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	53,  // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	53,  // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	31,  // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	35,  // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	54,  // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	7,   // 32: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
+	33,  // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	34,  // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	9,   // 35: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
+	55,  // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	36,  // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	14,  // 38: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
+	37,  // 39: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	56,  // 40: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	57,  // 41: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	58,  // 42: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	59,  // 43: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	60,  // 44: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	13,  // 45: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	13,  // 46: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
+	38,  // 47: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
+	43,  // 48: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	61,  // 49: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	62,  // 50: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	63,  // 51: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	53,  // 52: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	54,  // 53: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	54,  // 54: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	53,  // 55: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	23,  // 56: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	64,  // 57: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	21,  // 58: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	19,  // 59: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	65,  // 60: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	20,  // 61: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	66,  // 62: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	7,   // 63: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,   // 64: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	54,  // 65: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	55,  // 66: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	18,  // 67: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	39,  // 68: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	67,  // 69: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	30,  // 70: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	14,  // 71: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
+	17,  // 72: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
+	1,   // 73: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	40,  // 74: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	68,  // 75: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	69,  // 76: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	70,  // 77: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	63,  // 78: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	71,  // 79: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	72,  // 80: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	62,  // 81: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	73,  // 82: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	74,  // 83: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	24,  // 84: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	70,  // 85: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	70,  // 86: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	50,  // 87: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	50,  // 88: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,   // 89: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	41,  // 90: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	32,  // 91: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	21,  // 92: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	54,  // 93: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	62,  // 94: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	75,  // 95: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
+	76,  // 96: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	72,  // 97: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	77,  // 98: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	78,  // 99: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	100, // [100:100] is the sub-list for method output_type
+	100, // [100:100] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
