@@ -545,7 +545,19 @@ class Resources(Message):
     max_processes: b.int
     has_default_cpus: b.bool
     has_default_memory: b.bool
-    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., max_processes: b.int | None = ..., has_default_cpus: b.bool | None = ..., has_default_memory: b.bool | None = ...) -> None: ...
+    all_memory: b.bool
+    has_default_gpus: b.bool
+    node_rates: NodeRates
+    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., max_processes: b.int | None = ..., has_default_cpus: b.bool | None = ..., has_default_memory: b.bool | None = ..., all_memory: b.bool | None = ..., has_default_gpus: b.bool | None = ..., node_rates: NodeRates | None = ...) -> None: ...
+
+class NodeRates(Message):
+    least_cpus: b.int
+    takes_default_cpus: b.bool
+    takes_default_memory: b.bool
+    cpus_per_gpu: b.int
+    mib_per_gpu: b.int
+    mib_per_cpu: b.int
+    def __init__(_self, *, least_cpus: b.int | None = ..., takes_default_cpus: b.bool | None = ..., takes_default_memory: b.bool | None = ..., cpus_per_gpu: b.int | None = ..., mib_per_gpu: b.int | None = ..., mib_per_cpu: b.int | None = ...) -> None: ...
 
 class Mail(Message):
     Occasion: _Enum

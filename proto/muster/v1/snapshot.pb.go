@@ -3695,6 +3695,8 @@ type PlaceRecord struct {
 	IsBackfill bool `protobuf:"varint,600,opt,name=is_backfill,json=isBackfill,proto3" json:"is_backfill,omitempty"`
 	// The devices were chosen before the host had reported its GPUs, and are chosen again then.
 	IsProvisional bool `protobuf:"varint,700,opt,name=is_provisional,json=isProvisional,proto3" json:"is_provisional,omitempty"`
+	// With Resources.all_memory: the memory that the host offered when it got the place.
+	MemoryBytes   uint64 `protobuf:"varint,710,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3769,6 +3771,13 @@ func (x *PlaceRecord) GetIsProvisional() bool {
 		return x.IsProvisional
 	}
 	return false
+}
+
+func (x *PlaceRecord) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
 }
 
 // ProcRecord is a proc or a host.
@@ -5695,7 +5704,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"unreadable\x18\xe6\x01 \x01(\tR\n" +
 	"unreadable\x12(\n" +
 	"\x10no_step_since_ns\x18\xe7\x01 \x01(\x03R\rnoStepSinceNs\x12\x1a\n" +
-	"\bsaved_ns\x18\xc8\x01 \x01(\x03R\asavedNs\"\xb1\x01\n" +
+	"\bsaved_ns\x18\xc8\x01 \x01(\x03R\asavedNs\"\xd5\x01\n" +
 	"\vPlaceRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\rR\x05place\x12\x12\n" +
@@ -5703,7 +5712,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\adevices\x18\x04 \x03(\tR\adevices\x12 \n" +
 	"\vis_backfill\x18\xd8\x04 \x01(\bR\n" +
 	"isBackfill\x12&\n" +
-	"\x0eis_provisional\x18\xbc\x05 \x01(\bR\risProvisional\"\xc1\x05\n" +
+	"\x0eis_provisional\x18\xbc\x05 \x01(\bR\risProvisional\x12\"\n" +
+	"\fmemory_bytes\x18\xc6\x05 \x01(\x04R\vmemoryBytes\"\xc1\x05\n" +
 	"\n" +
 	"ProcRecord\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +

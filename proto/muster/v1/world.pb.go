@@ -881,7 +881,7 @@ func (x Mail_Occasion) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Mail_Occasion.Descriptor instead.
 func (Mail_Occasion) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{25, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // Kind of the event.
@@ -1068,7 +1068,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{28, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29, 0}
 }
 
 // Kind is what is wrong. Of several kinds, a job shows the first.
@@ -1133,7 +1133,7 @@ func (x Trouble_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trouble_Kind.Descriptor instead.
 func (Trouble_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{31, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{32, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -3544,8 +3544,15 @@ type Resources struct {
 	HasDefaultCpus bool `protobuf:"varint,600,opt,name=has_default_cpus,json=hasDefaultCpus,proto3" json:"has_default_cpus,omitempty"`
 	// memory_bytes comes from the defaults of the team.
 	HasDefaultMemory bool `protobuf:"varint,601,opt,name=has_default_memory,json=hasDefaultMemory,proto3" json:"has_default_memory,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Each node of a batch job gets all memory of its host. It excludes memory_bytes.
+	AllMemory bool `protobuf:"varint,700,opt,name=all_memory,json=allMemory,proto3" json:"all_memory,omitempty"`
+	// gpus is 0 because the rank has its team's defaults for ranks without GPUs.
+	HasDefaultGpus bool `protobuf:"varint,701,opt,name=has_default_gpus,json=hasDefaultGpus,proto3" json:"has_default_gpus,omitempty"`
+	// How a batch job's CPUs and memory follow from its options. If it is absent, the job keeps both
+	// when it runs again.
+	NodeRates     *NodeRates `protobuf:"bytes,702,opt,name=node_rates,json=nodeRates,proto3" json:"node_rates,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Resources) Reset() {
@@ -3620,6 +3627,118 @@ func (x *Resources) GetHasDefaultMemory() bool {
 	return false
 }
 
+func (x *Resources) GetAllMemory() bool {
+	if x != nil {
+		return x.AllMemory
+	}
+	return false
+}
+
+func (x *Resources) GetHasDefaultGpus() bool {
+	if x != nil {
+		return x.HasDefaultGpus
+	}
+	return false
+}
+
+func (x *Resources) GetNodeRates() *NodeRates {
+	if x != nil {
+		return x.NodeRates
+	}
+	return nil
+}
+
+// NodeRates has what is needed to give a node of a batch job other defaults of its team.
+type NodeRates struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The CPUs that the node needs without a default.
+	LeastCpus uint32 `protobuf:"varint,1,opt,name=least_cpus,json=leastCpus,proto3" json:"least_cpus,omitempty"`
+	// No option names the CPUs, so cpus_per_gpu is the team's default.
+	TakesDefaultCpus bool `protobuf:"varint,2,opt,name=takes_default_cpus,json=takesDefaultCpus,proto3" json:"takes_default_cpus,omitempty"`
+	// No option names the memory, so the two rates of memory are the team's defaults.
+	TakesDefaultMemory bool `protobuf:"varint,3,opt,name=takes_default_memory,json=takesDefaultMemory,proto3" json:"takes_default_memory,omitempty"`
+	// As --cpus-per-gpu; 0 = none.
+	CpusPerGpu uint32 `protobuf:"varint,4,opt,name=cpus_per_gpu,json=cpusPerGpu,proto3" json:"cpus_per_gpu,omitempty"`
+	// As --mem-per-gpu, in MiB; 0 = none.
+	MibPerGpu uint32 `protobuf:"varint,5,opt,name=mib_per_gpu,json=mibPerGpu,proto3" json:"mib_per_gpu,omitempty"`
+	// As --mem-per-cpu, in MiB; 0 = none.
+	MibPerCpu     uint32 `protobuf:"varint,6,opt,name=mib_per_cpu,json=mibPerCpu,proto3" json:"mib_per_cpu,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeRates) Reset() {
+	*x = NodeRates{}
+	mi := &file_muster_v1_world_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeRates) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeRates) ProtoMessage() {}
+
+func (x *NodeRates) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeRates.ProtoReflect.Descriptor instead.
+func (*NodeRates) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *NodeRates) GetLeastCpus() uint32 {
+	if x != nil {
+		return x.LeastCpus
+	}
+	return 0
+}
+
+func (x *NodeRates) GetTakesDefaultCpus() bool {
+	if x != nil {
+		return x.TakesDefaultCpus
+	}
+	return false
+}
+
+func (x *NodeRates) GetTakesDefaultMemory() bool {
+	if x != nil {
+		return x.TakesDefaultMemory
+	}
+	return false
+}
+
+func (x *NodeRates) GetCpusPerGpu() uint32 {
+	if x != nil {
+		return x.CpusPerGpu
+	}
+	return 0
+}
+
+func (x *NodeRates) GetMibPerGpu() uint32 {
+	if x != nil {
+		return x.MibPerGpu
+	}
+	return 0
+}
+
+func (x *NodeRates) GetMibPerCpu() uint32 {
+	if x != nil {
+		return x.MibPerCpu
+	}
+	return 0
+}
+
 // Mail asks for mail about a job, through the relay that the servers are configured with.
 type Mail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3634,7 +3753,7 @@ type Mail struct {
 
 func (x *Mail) Reset() {
 	*x = Mail{}
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3646,7 +3765,7 @@ func (x *Mail) String() string {
 func (*Mail) ProtoMessage() {}
 
 func (x *Mail) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3659,7 +3778,7 @@ func (x *Mail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mail.ProtoReflect.Descriptor instead.
 func (*Mail) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Mail) GetOccasions() []Mail_Occasion {
@@ -3689,7 +3808,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3701,7 +3820,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3714,7 +3833,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -3753,7 +3872,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3884,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3897,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -3879,7 +3998,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3891,7 +4010,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3904,7 +4023,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -4083,7 +4202,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4095,7 +4214,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4108,7 +4227,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -4153,7 +4272,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4284,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4297,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Replica) GetJob() string {
@@ -4240,7 +4359,7 @@ type Trouble struct {
 
 func (x *Trouble) Reset() {
 	*x = Trouble{}
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4252,7 +4371,7 @@ func (x *Trouble) String() string {
 func (*Trouble) ProtoMessage() {}
 
 func (x *Trouble) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4265,7 +4384,7 @@ func (x *Trouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
 func (*Trouble) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Trouble) GetKind() Trouble_Kind {
@@ -4553,7 +4672,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x17\n" +
-	"\x06script\x18\x90\x03 \x01(\fR\x06script\"\xef\x01\n" +
+	"\x06script\x18\x90\x03 \x01(\fR\x06script\"\xf0\x02\n" +
 	"\tResources\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1d\n" +
 	"\n" +
@@ -4561,8 +4680,22 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12$\n" +
 	"\rmax_processes\x18\x98\x02 \x01(\rR\fmaxProcesses\x12)\n" +
 	"\x10has_default_cpus\x18\xd8\x04 \x01(\bR\x0ehasDefaultCpus\x12-\n" +
-	"\x12has_default_memory\x18\xd9\x04 \x01(\bR\x10hasDefaultMemoryB\a\n" +
-	"\x05_gpus\"\xf0\x01\n" +
+	"\x12has_default_memory\x18\xd9\x04 \x01(\bR\x10hasDefaultMemory\x12\x1e\n" +
+	"\n" +
+	"all_memory\x18\xbc\x05 \x01(\bR\tallMemory\x12)\n" +
+	"\x10has_default_gpus\x18\xbd\x05 \x01(\bR\x0ehasDefaultGpus\x124\n" +
+	"\n" +
+	"node_rates\x18\xbe\x05 \x01(\v2\x14.muster.v1.NodeRatesR\tnodeRatesB\a\n" +
+	"\x05_gpus\"\xec\x01\n" +
+	"\tNodeRates\x12\x1d\n" +
+	"\n" +
+	"least_cpus\x18\x01 \x01(\rR\tleastCpus\x12,\n" +
+	"\x12takes_default_cpus\x18\x02 \x01(\bR\x10takesDefaultCpus\x120\n" +
+	"\x14takes_default_memory\x18\x03 \x01(\bR\x12takesDefaultMemory\x12 \n" +
+	"\fcpus_per_gpu\x18\x04 \x01(\rR\n" +
+	"cpusPerGpu\x12\x1e\n" +
+	"\vmib_per_gpu\x18\x05 \x01(\rR\tmibPerGpu\x12\x1e\n" +
+	"\vmib_per_cpu\x18\x06 \x01(\rR\tmibPerCpu\"\xf0\x01\n" +
 	"\x04Mail\x126\n" +
 	"\toccasions\x18\x01 \x03(\x0e2\x18.muster.v1.Mail.OccasionR\toccasions\x12\x0e\n" +
 	"\x02to\x18\x02 \x03(\tR\x02to\"\x9f\x01\n" +
@@ -4739,7 +4872,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
 	(Mode)(0),                 // 1: muster.v1.Mode
@@ -4782,15 +4915,16 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Archive)(nil),           // 38: muster.v1.Archive
 	(*Environment)(nil),       // 39: muster.v1.Environment
 	(*Resources)(nil),         // 40: muster.v1.Resources
-	(*Mail)(nil),              // 41: muster.v1.Mail
-	(*TimeWarning)(nil),       // 42: muster.v1.TimeWarning
-	(*Condition)(nil),         // 43: muster.v1.Condition
-	(*Event)(nil),             // 44: muster.v1.Event
-	(*WorldDrop)(nil),         // 45: muster.v1.WorldDrop
-	(*Replica)(nil),           // 46: muster.v1.Replica
-	(*Trouble)(nil),           // 47: muster.v1.Trouble
-	(*GPUFault)(nil),          // 48: muster.v1.GPUFault
-	(*Detail)(nil),            // 49: muster.v1.Detail
+	(*NodeRates)(nil),         // 41: muster.v1.NodeRates
+	(*Mail)(nil),              // 42: muster.v1.Mail
+	(*TimeWarning)(nil),       // 43: muster.v1.TimeWarning
+	(*Condition)(nil),         // 44: muster.v1.Condition
+	(*Event)(nil),             // 45: muster.v1.Event
+	(*WorldDrop)(nil),         // 46: muster.v1.WorldDrop
+	(*Replica)(nil),           // 47: muster.v1.Replica
+	(*Trouble)(nil),           // 48: muster.v1.Trouble
+	(*GPUFault)(nil),          // 49: muster.v1.GPUFault
+	(*Detail)(nil),            // 50: muster.v1.Detail
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -4810,8 +4944,8 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
 	27, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
 	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	48, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	49, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
+	49, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	50, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
 	18, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
 	19, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
 	5,  // 21: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
@@ -4820,29 +4954,30 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	23, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
 	24, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
 	40, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	42, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	43, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
 	36, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
 	37, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
 	39, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
 	35, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
 	34, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
-	41, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
-	13, // 34: muster.v1.Mail.occasions:type_name -> muster.v1.Mail.Occasion
-	3,  // 35: muster.v1.Condition.status:type_name -> muster.v1.Status
-	49, // 36: muster.v1.Condition.detail:type_name -> muster.v1.Detail
-	14, // 37: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 38: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 39: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 40: muster.v1.Event.health:type_name -> muster.v1.Health
-	27, // 41: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	45, // 42: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	49, // 43: muster.v1.Event.detail:type_name -> muster.v1.Detail
-	15, // 44: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
-	45, // [45:45] is the sub-list for method output_type
-	45, // [45:45] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	42, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
+	41, // 34: muster.v1.Resources.node_rates:type_name -> muster.v1.NodeRates
+	13, // 35: muster.v1.Mail.occasions:type_name -> muster.v1.Mail.Occasion
+	3,  // 36: muster.v1.Condition.status:type_name -> muster.v1.Status
+	50, // 37: muster.v1.Condition.detail:type_name -> muster.v1.Detail
+	14, // 38: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 39: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 40: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 41: muster.v1.Event.health:type_name -> muster.v1.Health
+	27, // 42: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	46, // 43: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	50, // 44: muster.v1.Event.detail:type_name -> muster.v1.Detail
+	15, // 45: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -4864,7 +4999,7 @@ func file_muster_v1_world_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      16,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
