@@ -10,7 +10,7 @@
 // carries the Raft term in which it was sealed. The state machine drops an entry that reaches the
 // log in another term, so that no decision of an earlier leadership takes effect in a later one.
 //
-// The Raft library has faults that would lose writes. The design page lists them with their
+// The Raft library has faults that would lose writes. README.md lists them with their
 // workarounds, and search_test.go looks for more. disksearch_test.go does so for damaged files.
 //
 // The package has these goroutines:

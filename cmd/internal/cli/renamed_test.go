@@ -19,8 +19,8 @@ import (
 	"muster/cmd/internal/cli/base"
 )
 
-// renamedRows returns the former names in CHANGELOG.md, each with the last cell of its row. In a row
-// with several names, a bare flag belongs to the command of the first.
+// renamedRows returns the former names in CHANGELOG.md, each with the last cell of its row. In a
+// row with several names, a bare flag belongs to the command of the first.
 func renamedRows(t *testing.T) (working, gone map[string]string) {
 	page, err := os.ReadFile("../../../deploy/CHANGELOG.md")
 	require.NoError(t, err)

@@ -39,6 +39,41 @@
 // so the agent reports such a run as lost, and never starts it twice (statedir.Watermark). If the
 // state directory is gone, the agent ends the old programs before it starts any (leftovers.go).
 //
+// # What users control
+//
+// The agent runs as root and serves all users, so it never trusts or blocks on anything that a user
+// controls. paths_test.go in cmd/testing/lint counts all other file system calls in the agent and
+// the keeper, so that a new call cannot be added unnoticed.
+//
+//   - The program, interpreter, PATH and working directory. The rank's keeper resolves these paths
+//     as the user (sys/userpath), and can still be stopped if the lookup hangs
+//     (child/keeper/keeper_start_hung.go).
+//   - Paths in arguments. The keeper also resolves these paths as the user, with a timeout of half
+//     a second. It uses the result only to warn about an MPI program whose ranks would each run
+//     alone: keeper_guess.go.
+//   - The progress file, and the related checkpoint and notice files. The agent never follows a
+//     symbolic link or crosses a mount point. A separate process (child/keeper/caller_reader.go)
+//     reads any file whose path leads through a link or a mount point.
+//   - Error and log files. The keeper opens them as the user. Reads time out after two seconds, and
+//     writes go through a bounded buffer.
+//   - TMPDIR, copies of uploads, and a rank's directory. The agent owns the parent directories. It
+//     removes these trees in the background, without following links or crossing mount points:
+//     RemoveTree in disk_remove.go.
+//   - /dev/shm. It is scanned and cleaned with the user's permissions: keeper/shm.
+//   - The contents of uploads. The contents are validated while they are unpacked into a directory
+//     that users cannot access.
+//   - The /proc entries of the user's processes. The agent does not follow links there. If reading
+//     a file can block, the agent reads it in the background, with a timeout: Read in reader.go.
+//     py-spy runs as the user.
+//   - Output, and the sockets for PMI and --standby. The rank's own keeper reads them into bounded
+//     buffers.
+//   - Reports from --watch-collectives. The agent limits their size, their rate and the number of
+//     connections.
+//   - The pipes of muster exec. Each pipe has its own goroutines. An agent upgrade stops any
+//     command whose pipe hangs.
+//   - Processes and memory. Cgroups limit both. When a limit is exceeded, the keeper kills the
+//     whole cgroup: guard.enforce in keeper_guard.go.
+//
 // # The other files
 //
 // The host:

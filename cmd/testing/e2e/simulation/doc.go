@@ -12,4 +12,69 @@
 // A goroutine cannot be killed or paused. Instead, a process that is killed loses its connections,
 // its disk and its keepers, and what it still does reaches nobody. A paused one waits in its calls
 // to them, but its timers go on.
+//
+// # Checks
+//
+// All checks except the last three rely only on what programs and clients have observed.
+//
+//   - linearizable: Reads and writes of worlds are consistent with a single order that respects
+//     real time, and each request takes effect once.
+//   - once: No order, task or completed role is executed twice, except after a restore or a retry.
+//     No rank has two processes on the same host.
+//   - fencing: No program starts after its rank has been reassigned.
+//   - devices: No device is held by two ranks. No world is assigned a host that does not accept new
+//     ranks. No world is assigned capacity that is already in use. No world gets more than its
+//     team's limit allows.
+//   - taken-early: No world is assigned the devices of a running rank, except after a fault, after
+//     a requested restart, or after a stop that came while that rank was starting.
+//   - expiry: A member expires only if faults on its own machine have kept it from reporting for a
+//     full lease period.
+//   - restarts: The number of restarts that count toward a world's restart limit does not exceed
+//     the number of times that its programs failed.
+//   - outcome: Every termination and every signal has a cause, no grace period is cut short, and no
+//     task is lost.
+//   - size: All ranks of an attempt agree on the world size, and that size is allowed.
+//   - quota, holding: Scheduler promises 1 and 2 (guarantees.md) hold even when users try every
+//     flag and command with extreme values.
+//   - gpu-out, gpu-charge: No world is assigned a GPU that is out of service. A restart caused by
+//     such a GPU does not count toward the restart limit. No rank starts on a GPU that went out of
+//     service while the rank's image was being pulled.
+//   - one-key: All nodes in one attempt of a batch job share a key, even across a rotation of the
+//     cluster secret. No other node has that key.
+//   - pull-charge, pull-wait, pull-once: An image pull does not count toward the time limit or the
+//     restart limit, and does not delay other worlds. The ranks start together after the pull. A
+//     host runs only one pull of an image at a time for each owner.
+//   - frozen: Each program sees exactly the files that were uploaded for it.
+//   - warm-start, stop-announced: A standby process is activated only for the command, rank and
+//     devices that it was started with. A batch node is notified before the cluster stops it.
+//   - watch: Each event arrives exactly once and in order.
+//   - streams: Each byte sent to or from a command that runs next to a rank, as with muster exec,
+//     arrives exactly once and in order.
+//   - progress: The cluster has a leader 30 s after the last fault. A further limit of 3 minutes
+//     starts once those 30 s have passed and the operator has stopped making changes. Within that
+//     limit, every world that fits in the pool must have run or ended.
+//   - leftovers: No process, directory, port or upload remains on a host 90 s after the last world
+//     has ended. No world outlives its job.
+//   - replicas: All servers have the same state at the same log index, and they eventually reach a
+//     common index.
+//   - raft-…: Each write to a server's disk preserves Raft's invariants (package ledger). At the
+//     time of each write, only committed entries have been applied.
+//
+// # Not covered
+//
+//   - The real keeper, signals, output, --check, --user, the CLI and Python. Tests with real
+//     processes cover these.
+//   - Cgroups, GPU measurements, TMPDIR, MPI, and batch jobs that have steps or use several hosts.
+//   - A server's files on disk. The disk search covers these.
+//   - A complete pause of a process. In the simulation, the timers of a paused process keep
+//     running.
+//   - Jumps in a host's wall clock, and disk faults that affect the files of programs and keepers.
+//   - Older binaries. The current code runs the older rules, and the checks tolerate the bugs that
+//     later rules versions fix.
+//   - Older rules with the special workloads, such as greedy and gpus. Only the usual workload
+//     starts with older rules.
+//   - Large pools, many failures of the same rank, and anything that takes hours.
+//
+// The torture test applies the same checks to real processes. It restores no backups, compares the
+// servers' states only at the end, and allows 5 s of slack for stalled processes.
 package simulation
