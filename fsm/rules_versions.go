@@ -72,7 +72,7 @@ const (
 	defaultsSuitEveryKind = version7
 	// Before, a request cordoned, drained or opened only one host.
 	hostListsAreAtomic = version7
-	// Before, a planned drain replaced the reason of a cordon, and an uncordon left its author.
+	// Before, each drain or cordon replaced the reason for which its host was closed.
 	cordonsKeepTheirReason = version7
 	// Before, the event of a restart had neither its scope nor its cause.
 	restartsSayTheirCause = version7

@@ -672,6 +672,7 @@ class Trouble(Message):
     KIND_CRASH_LOOP: b.int
     KIND_SLOW: b.int
     KIND_CANNOT_START: b.int
+    KIND_DRAIN: b.int
     kind: b.int
     text: b.str
     world: b.str
@@ -1996,11 +1997,12 @@ class JobSummary(Message):
     submitter: b.str
     trouble: Trouble
     shortage: b.int
+    awaits_maintenance: b.bool
     possible_partitions: t.MutableSequence[b.str]
     batch: BatchRecord
     latest_run: LatestRun
     detail: Detail
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ...) -> None: ...
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str

@@ -281,6 +281,8 @@ type JobSummary struct {
 	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	// Of a job that waits for hosts, or of its first part that does.
 	Shortage JobSummary_Shortage `protobuf:"varint,531,opt,name=shortage,proto3,enum=muster.v1.JobSummary_Shortage" json:"shortage,omitempty"`
+	// With SHORTAGE_OUT_OF_SERVICE: a planned drain keeps it from a host that could run it.
+	AwaitsMaintenance bool `protobuf:"varint,730,opt,name=awaits_maintenance,json=awaitsMaintenance,proto3" json:"awaits_maintenance,omitempty"`
 	// Of a job that waits: the values of the label `partition` on hosts that could run it, sorted.
 	// "" stands for hosts without that label. Absent if unknown, or if all hosts have the same value.
 	PossiblePartitions []string `protobuf:"bytes,630,rep,name=possible_partitions,json=possiblePartitions,proto3" json:"possible_partitions,omitempty"`
@@ -589,6 +591,13 @@ func (x *JobSummary) GetShortage() JobSummary_Shortage {
 		return x.Shortage
 	}
 	return JobSummary_SHORTAGE_UNSPECIFIED
+}
+
+func (x *JobSummary) GetAwaitsMaintenance() bool {
+	if x != nil {
+		return x.AwaitsMaintenance
+	}
+	return false
 }
 
 func (x *JobSummary) GetPossiblePartitions() []string {
@@ -1504,7 +1513,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\xf9\x0f\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\xa9\x10\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -1550,7 +1559,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\bobstacle\x18\xff\x03 \x01(\x0e2\x1e.muster.v1.JobSummary.ObstacleR\bobstacle\x12\x1d\n" +
 	"\tsubmitter\x18\x80\x04 \x01(\tR\tsubmitter\x12-\n" +
 	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x12;\n" +
-	"\bshortage\x18\x93\x04 \x01(\x0e2\x1e.muster.v1.JobSummary.ShortageR\bshortage\x120\n" +
+	"\bshortage\x18\x93\x04 \x01(\x0e2\x1e.muster.v1.JobSummary.ShortageR\bshortage\x12.\n" +
+	"\x12awaits_maintenance\x18\xda\x05 \x01(\bR\x11awaitsMaintenance\x120\n" +
 	"\x13possible_partitions\x18\xf6\x04 \x03(\tR\x12possiblePartitions\x12-\n" +
 	"\x05batch\x18\xe2\x04 \x01(\v2\x16.muster.v1.BatchRecordR\x05batch\x124\n" +
 	"\n" +

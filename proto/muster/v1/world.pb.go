@@ -1087,17 +1087,20 @@ const (
 	Trouble_KIND_SLOW Trouble_Kind = 4
 	// It asks for more than the present hosts have, or than a limit of its team allows.
 	Trouble_KIND_CANNOT_START Trouble_Kind = 5
+	// A planned drain will stop it, or restart it although it has reported no save.
+	Trouble_KIND_DRAIN Trouble_Kind = 700
 )
 
 // Enum value maps for Trouble_Kind.
 var (
 	Trouble_Kind_name = map[int32]string{
-		0: "KIND_UNSPECIFIED",
-		1: "KIND_HUNG",
-		2: "KIND_IDLE",
-		3: "KIND_CRASH_LOOP",
-		4: "KIND_SLOW",
-		5: "KIND_CANNOT_START",
+		0:   "KIND_UNSPECIFIED",
+		1:   "KIND_HUNG",
+		2:   "KIND_IDLE",
+		3:   "KIND_CRASH_LOOP",
+		4:   "KIND_SLOW",
+		5:   "KIND_CANNOT_START",
+		700: "KIND_DRAIN",
 	}
 	Trouble_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":  0,
@@ -1106,6 +1109,7 @@ var (
 		"KIND_CRASH_LOOP":   3,
 		"KIND_SLOW":         4,
 		"KIND_CANNOT_START": 5,
+		"KIND_DRAIN":        700,
 	}
 )
 
@@ -4798,19 +4802,21 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x04role\x18\x03 \x01(\tR\x04role\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\rR\x06number\x12\x1a\n" +
 	"\breplicas\x18\x05 \x01(\rR\breplicas\x12\x17\n" +
-	"\ais_task\x18\x06 \x01(\bR\x06isTask\"\xeb\x01\n" +
+	"\ais_task\x18\x06 \x01(\bR\x06isTask\"\xfd\x01\n" +
 	"\aTrouble\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.muster.v1.Trouble.KindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x14\n" +
 	"\x05world\x18\x03 \x01(\tR\x05world\x12\x12\n" +
-	"\x04gpus\x18\x04 \x01(\rR\x04gpus\"u\n" +
+	"\x04gpus\x18\x04 \x01(\rR\x04gpus\"\x86\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_HUNG\x10\x01\x12\r\n" +
 	"\tKIND_IDLE\x10\x02\x12\x13\n" +
 	"\x0fKIND_CRASH_LOOP\x10\x03\x12\r\n" +
 	"\tKIND_SLOW\x10\x04\x12\x15\n" +
-	"\x11KIND_CANNOT_START\x10\x05*<\n" +
+	"\x11KIND_CANNOT_START\x10\x05\x12\x0f\n" +
+	"\n" +
+	"KIND_DRAIN\x10\xbc\x05*<\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_WORKER\x10\x01\x12\r\n" +
