@@ -204,6 +204,367 @@ func (x *RunTimes) GetSteppingMs() uint64 {
 	return 0
 }
 
+// Bill records what the hosts have allocated to a job, and what its programs have used of that.
+// Only jobs that were submitted under rules of version 7 or later have one.
+type Bill struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of the spec. Empty until the job has had hosts.
+	Roles []*Bill_Role `protobuf:"bytes,1,rep,name=roles,proto3" json:"roles,omitempty"`
+	// At most 8, the oldest first. Beyond that, old attempts are summed up under the last number.
+	Attempts []*Bill_Attempt `protobuf:"bytes,2,rep,name=attempts,proto3" json:"attempts,omitempty"`
+	// The hosts of a single world that takes whole hosts, in the order of its ranks. Empty if all are
+	// equal, or if more than 16 entries would be needed.
+	UnequalHosts []*Bill_Hosts `protobuf:"bytes,3,rep,name=unequal_hosts,json=unequalHosts,proto3" json:"unequal_hosts,omitempty"`
+	// What all roles ask for together; of an array, what one task does. Only in a JobSummary, and for
+	// KIND_WORLD only once it has had hosts.
+	Requested     *Bill_Amount `protobuf:"bytes,4,opt,name=requested,proto3" json:"requested,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Bill) Reset() {
+	*x = Bill{}
+	mi := &file_muster_v1_account_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Bill) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Bill) ProtoMessage() {}
+
+func (x *Bill) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_account_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Bill.ProtoReflect.Descriptor instead.
+func (*Bill) Descriptor() ([]byte, []int) {
+	return file_muster_v1_account_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Bill) GetRoles() []*Bill_Role {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+func (x *Bill) GetAttempts() []*Bill_Attempt {
+	if x != nil {
+		return x.Attempts
+	}
+	return nil
+}
+
+func (x *Bill) GetUnequalHosts() []*Bill_Hosts {
+	if x != nil {
+		return x.UnequalHosts
+	}
+	return nil
+}
+
+func (x *Bill) GetRequested() *Bill_Amount {
+	if x != nil {
+		return x.Requested
+	}
+	return nil
+}
+
+// Amount is the resources of some ranks together.
+type Bill_Amount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of those ranks.
+	Ranks uint32 `protobuf:"varint,1,opt,name=ranks,proto3" json:"ranks,omitempty"`
+	// Thousandths of CPUs. A rank without allocated CPUs counts as one CPU.
+	MilliCpus uint64 `protobuf:"varint,2,opt,name=milli_cpus,json=milliCpus,proto3" json:"milli_cpus,omitempty"`
+	// Memory in bytes; 0 = none is allocated.
+	MemoryBytes uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// The number of GPUs.
+	Gpus          uint32 `protobuf:"varint,4,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Bill_Amount) Reset() {
+	*x = Bill_Amount{}
+	mi := &file_muster_v1_account_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Bill_Amount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Bill_Amount) ProtoMessage() {}
+
+func (x *Bill_Amount) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_account_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Bill_Amount.ProtoReflect.Descriptor instead.
+func (*Bill_Amount) Descriptor() ([]byte, []int) {
+	return file_muster_v1_account_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *Bill_Amount) GetRanks() uint32 {
+	if x != nil {
+		return x.Ranks
+	}
+	return 0
+}
+
+func (x *Bill_Amount) GetMilliCpus() uint64 {
+	if x != nil {
+		return x.MilliCpus
+	}
+	return 0
+}
+
+func (x *Bill_Amount) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *Bill_Amount) GetGpus() uint32 {
+	if x != nil {
+		return x.Gpus
+	}
+	return 0
+}
+
+// Role is a role, a world of its own, or the largest task of an array.
+type Bill_Role struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the role, in the summary of a job with several. The history keeps 8 entries: of
+	// more roles, those with the lowest peak memory share the last entry, which has no name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// What a world has, or last had. For a role that is the sum of its replicas: the present sum
+	// while the job has hosts, and otherwise the greatest. Absent if it has had no hosts.
+	Granted *Bill_Amount `protobuf:"bytes,2,opt,name=granted,proto3" json:"granted,omitempty"`
+	// As JobSummary.peak_memory_bytes. Only in the bill of an array or a job of roles.
+	PeakMemoryBytes uint64 `protobuf:"varint,3,opt,name=peak_memory_bytes,json=peakMemoryBytes,proto3" json:"peak_memory_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Bill_Role) Reset() {
+	*x = Bill_Role{}
+	mi := &file_muster_v1_account_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Bill_Role) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Bill_Role) ProtoMessage() {}
+
+func (x *Bill_Role) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_account_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Bill_Role.ProtoReflect.Descriptor instead.
+func (*Bill_Role) Descriptor() ([]byte, []int) {
+	return file_muster_v1_account_proto_rawDescGZIP(), []int{2, 1}
+}
+
+func (x *Bill_Role) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Bill_Role) GetGranted() *Bill_Amount {
+	if x != nil {
+		return x.Granted
+	}
+	return nil
+}
+
+func (x *Bill_Role) GetPeakMemoryBytes() uint64 {
+	if x != nil {
+		return x.PeakMemoryBytes
+	}
+	return 0
+}
+
+// Hosts is consecutive hosts of a world that are equal in size.
+type Bill_Hosts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of those hosts.
+	Count uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// What the world has on each.
+	Each          *Bill_Amount `protobuf:"bytes,2,opt,name=each,proto3" json:"each,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Bill_Hosts) Reset() {
+	*x = Bill_Hosts{}
+	mi := &file_muster_v1_account_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Bill_Hosts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Bill_Hosts) ProtoMessage() {}
+
+func (x *Bill_Hosts) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_account_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Bill_Hosts.ProtoReflect.Descriptor instead.
+func (*Bill_Hosts) Descriptor() ([]byte, []int) {
+	return file_muster_v1_account_proto_rawDescGZIP(), []int{2, 2}
+}
+
+func (x *Bill_Hosts) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Bill_Hosts) GetEach() *Bill_Amount {
+	if x != nil {
+		return x.Each
+	}
+	return nil
+}
+
+// Attempt is one attempt of a world, or the sum of the attempts with one number in a job.
+type Bill_Attempt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As WorldView.attempt.
+	Number uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// For how long it had hosts, in milliseconds.
+	HeldMs uint64 `protobuf:"varint,2,opt,name=held_ms,json=heldMs,proto3" json:"held_ms,omitempty"`
+	// The granted CPUs times milliseconds.
+	GrantedCpuMs uint64 `protobuf:"varint,3,opt,name=granted_cpu_ms,json=grantedCpuMs,proto3" json:"granted_cpu_ms,omitempty"`
+	// The CPU time of the programs that have ended, in milliseconds.
+	UsedCpuMs uint64 `protobuf:"varint,4,opt,name=used_cpu_ms,json=usedCpuMs,proto3" json:"used_cpu_ms,omitempty"`
+	// A program was lost, so used_cpu_ms lacks its CPU time.
+	LacksCpuTime bool `protobuf:"varint,5,opt,name=lacks_cpu_time,json=lacksCpuTime,proto3" json:"lacks_cpu_time,omitempty"`
+	// A requeue has followed, so the attempt is not part of the LatestRun.
+	Requeued      bool `protobuf:"varint,6,opt,name=requeued,proto3" json:"requeued,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Bill_Attempt) Reset() {
+	*x = Bill_Attempt{}
+	mi := &file_muster_v1_account_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Bill_Attempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Bill_Attempt) ProtoMessage() {}
+
+func (x *Bill_Attempt) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_account_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Bill_Attempt.ProtoReflect.Descriptor instead.
+func (*Bill_Attempt) Descriptor() ([]byte, []int) {
+	return file_muster_v1_account_proto_rawDescGZIP(), []int{2, 3}
+}
+
+func (x *Bill_Attempt) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Bill_Attempt) GetHeldMs() uint64 {
+	if x != nil {
+		return x.HeldMs
+	}
+	return 0
+}
+
+func (x *Bill_Attempt) GetGrantedCpuMs() uint64 {
+	if x != nil {
+		return x.GrantedCpuMs
+	}
+	return 0
+}
+
+func (x *Bill_Attempt) GetUsedCpuMs() uint64 {
+	if x != nil {
+		return x.UsedCpuMs
+	}
+	return 0
+}
+
+func (x *Bill_Attempt) GetLacksCpuTime() bool {
+	if x != nil {
+		return x.LacksCpuTime
+	}
+	return false
+}
+
+func (x *Bill_Attempt) GetRequeued() bool {
+	if x != nil {
+		return x.Requeued
+	}
+	return false
+}
+
 var File_muster_v1_account_proto protoreflect.FileDescriptor
 
 const file_muster_v1_account_proto_rawDesc = "" +
@@ -228,7 +589,32 @@ const file_muster_v1_account_proto_rawDesc = "" +
 	"\n" +
 	"first_step\x18\x02 \x01(\x04R\tfirstStep\x12\x1f\n" +
 	"\vstepping_ms\x18\x03 \x01(\x04R\n" +
-	"steppingMsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"steppingMs\"\xd9\x05\n" +
+	"\x04Bill\x12*\n" +
+	"\x05roles\x18\x01 \x03(\v2\x14.muster.v1.Bill.RoleR\x05roles\x123\n" +
+	"\battempts\x18\x02 \x03(\v2\x17.muster.v1.Bill.AttemptR\battempts\x12:\n" +
+	"\runequal_hosts\x18\x03 \x03(\v2\x15.muster.v1.Bill.HostsR\funequalHosts\x124\n" +
+	"\trequested\x18\x04 \x01(\v2\x16.muster.v1.Bill.AmountR\trequested\x1at\n" +
+	"\x06Amount\x12\x14\n" +
+	"\x05ranks\x18\x01 \x01(\rR\x05ranks\x12\x1d\n" +
+	"\n" +
+	"milli_cpus\x18\x02 \x01(\x04R\tmilliCpus\x12!\n" +
+	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12\x12\n" +
+	"\x04gpus\x18\x04 \x01(\rR\x04gpus\x1ax\n" +
+	"\x04Role\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
+	"\agranted\x18\x02 \x01(\v2\x16.muster.v1.Bill.AmountR\agranted\x12*\n" +
+	"\x11peak_memory_bytes\x18\x03 \x01(\x04R\x0fpeakMemoryBytes\x1aI\n" +
+	"\x05Hosts\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12*\n" +
+	"\x04each\x18\x02 \x01(\v2\x16.muster.v1.Bill.AmountR\x04each\x1a\xc2\x01\n" +
+	"\aAttempt\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\rR\x06number\x12\x17\n" +
+	"\aheld_ms\x18\x02 \x01(\x04R\x06heldMs\x12$\n" +
+	"\x0egranted_cpu_ms\x18\x03 \x01(\x04R\fgrantedCpuMs\x12\x1e\n" +
+	"\vused_cpu_ms\x18\x04 \x01(\x04R\tusedCpuMs\x12$\n" +
+	"\x0elacks_cpu_time\x18\x05 \x01(\bR\flacksCpuTime\x12\x1a\n" +
+	"\brequeued\x18\x06 \x01(\bR\brequeuedB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_account_proto_rawDescOnce sync.Once
@@ -242,17 +628,28 @@ func file_muster_v1_account_proto_rawDescGZIP() []byte {
 	return file_muster_v1_account_proto_rawDescData
 }
 
-var file_muster_v1_account_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_muster_v1_account_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_muster_v1_account_proto_goTypes = []any{
-	(*TimeAccount)(nil), // 0: muster.v1.TimeAccount
-	(*RunTimes)(nil),    // 1: muster.v1.RunTimes
+	(*TimeAccount)(nil),  // 0: muster.v1.TimeAccount
+	(*RunTimes)(nil),     // 1: muster.v1.RunTimes
+	(*Bill)(nil),         // 2: muster.v1.Bill
+	(*Bill_Amount)(nil),  // 3: muster.v1.Bill.Amount
+	(*Bill_Role)(nil),    // 4: muster.v1.Bill.Role
+	(*Bill_Hosts)(nil),   // 5: muster.v1.Bill.Hosts
+	(*Bill_Attempt)(nil), // 6: muster.v1.Bill.Attempt
 }
 var file_muster_v1_account_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	4, // 0: muster.v1.Bill.roles:type_name -> muster.v1.Bill.Role
+	6, // 1: muster.v1.Bill.attempts:type_name -> muster.v1.Bill.Attempt
+	5, // 2: muster.v1.Bill.unequal_hosts:type_name -> muster.v1.Bill.Hosts
+	3, // 3: muster.v1.Bill.requested:type_name -> muster.v1.Bill.Amount
+	3, // 4: muster.v1.Bill.Role.granted:type_name -> muster.v1.Bill.Amount
+	3, // 5: muster.v1.Bill.Hosts.each:type_name -> muster.v1.Bill.Amount
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_account_proto_init() }
@@ -266,7 +663,7 @@ func file_muster_v1_account_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_account_proto_rawDesc), len(file_muster_v1_account_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -292,7 +292,9 @@ type JobSummary struct {
 	// the job has had hosts.
 	LatestRun *LatestRun `protobuf:"bytes,611,opt,name=latest_run,json=latestRun,proto3" json:"latest_run,omitempty"`
 	// Condition.detail.
-	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
+	// What it was granted and has used. Absent for a living job in a brief listing.
+	Bill          *Bill `protobuf:"bytes,700,opt,name=bill,proto3" json:"bill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -624,6 +626,13 @@ func (x *JobSummary) GetLatestRun() *LatestRun {
 func (x *JobSummary) GetDetail() *Detail {
 	if x != nil {
 		return x.Detail
+	}
+	return nil
+}
+
+func (x *JobSummary) GetBill() *Bill {
+	if x != nil {
+		return x.Bill
 	}
 	return nil
 }
@@ -1513,7 +1522,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\xa9\x10\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\xcf\x10\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -1565,7 +1574,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\x05batch\x18\xe2\x04 \x01(\v2\x16.muster.v1.BatchRecordR\x05batch\x124\n" +
 	"\n" +
 	"latest_run\x18\xe3\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x1a\x8b\x01\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x12$\n" +
+	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1711,6 +1721,7 @@ var file_muster_v1_job_summary_proto_goTypes = []any{
 	(Failure)(0),                  // 18: muster.v1.Failure
 	(*Trouble)(nil),               // 19: muster.v1.Trouble
 	(*Detail)(nil),                // 20: muster.v1.Detail
+	(*Bill)(nil),                  // 21: muster.v1.Bill
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
@@ -1727,19 +1738,20 @@ var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	9,  // 11: muster.v1.JobSummary.batch:type_name -> muster.v1.BatchRecord
 	10, // 12: muster.v1.JobSummary.latest_run:type_name -> muster.v1.LatestRun
 	20, // 13: muster.v1.JobSummary.detail:type_name -> muster.v1.Detail
-	15, // 14: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	14, // 15: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	3,  // 16: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	12, // 17: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
-	3,  // 18: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	13, // 19: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	15, // 20: muster.v1.LatestRun.status:type_name -> muster.v1.Status
-	15, // 21: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	21, // 14: muster.v1.JobSummary.bill:type_name -> muster.v1.Bill
+	15, // 15: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	14, // 16: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	3,  // 17: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	12, // 18: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
+	3,  // 19: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	13, // 20: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	15, // 21: muster.v1.LatestRun.status:type_name -> muster.v1.Status
+	15, // 22: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }

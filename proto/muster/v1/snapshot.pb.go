@@ -909,7 +909,11 @@ type Totals struct {
 	// As JobSummary.submitter.
 	Submitter string `protobuf:"bytes,510,opt,name=submitter,proto3" json:"submitter,omitempty"`
 	// As JobSummary.latest_run, once the world has ended.
-	LatestRun     *LatestRun `protobuf:"bytes,610,opt,name=latest_run,json=latestRun,proto3" json:"latest_run,omitempty"`
+	LatestRun *LatestRun `protobuf:"bytes,610,opt,name=latest_run,json=latestRun,proto3" json:"latest_run,omitempty"`
+	// As JobSummary.bill. That of a living world covers the time up to billed_ns.
+	Bill *Bill `protobuf:"bytes,700,opt,name=bill,proto3" json:"bill,omitempty"`
+	// Clock up to which a living world is billed, nanoseconds; 0 = it has had no hosts.
+	BilledNs      int64 `protobuf:"varint,701,opt,name=billed_ns,json=billedNs,proto3" json:"billed_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1033,6 +1037,20 @@ func (x *Totals) GetLatestRun() *LatestRun {
 		return x.LatestRun
 	}
 	return nil
+}
+
+func (x *Totals) GetBill() *Bill {
+	if x != nil {
+		return x.Bill
+	}
+	return nil
+}
+
+func (x *Totals) GetBilledNs() int64 {
+	if x != nil {
+		return x.BilledNs
+	}
+	return 0
 }
 
 // JobRecord is a living or ended job. Its worlds name it in WorldRecord.replica.
@@ -5334,7 +5352,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bended_ns\x18\x02 \x01(\x03R\aendedNs\x12\x18\n" +
 	"\asummary\x18\x03 \x01(\fR\asummary\x12\x1c\n" +
 	"\tunix_user\x18\xd9\x02 \x01(\tR\bunixUser\x12\"\n" +
-	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\xcb\x03\n" +
+	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\x8f\x04\n" +
 	"\x06Totals\x12*\n" +
 	"\x11submitted_unix_ms\x18\x01 \x01(\x03R\x0fsubmittedUnixMs\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12\x15\n" +
@@ -5351,7 +5369,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12\x1d\n" +
 	"\tsubmitter\x18\xfe\x03 \x01(\tR\tsubmitter\x124\n" +
 	"\n" +
-	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\"\xe1\x10\n" +
+	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12$\n" +
+	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x12\x1c\n" +
+	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\xe1\x10\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -5866,33 +5886,34 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Environment)(nil),           // 49: muster.v1.Environment
 	(*TimeAccount)(nil),           // 50: muster.v1.TimeAccount
 	(*LatestRun)(nil),             // 51: muster.v1.LatestRun
-	(*JobSpec)(nil),               // 52: muster.v1.JobSpec
-	(*Condition)(nil),             // 53: muster.v1.Condition
-	(*Cause)(nil),                 // 54: muster.v1.Cause
-	(*GPUFault)(nil),              // 55: muster.v1.GPUFault
-	(*Archive)(nil),               // 56: muster.v1.Archive
-	(Phase)(0),                    // 57: muster.v1.Phase
-	(*Settings)(nil),              // 58: muster.v1.Settings
-	(*Brake)(nil),                 // 59: muster.v1.Brake
-	(*Security)(nil),              // 60: muster.v1.Security
-	(*WorldSpec)(nil),             // 61: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 62: muster.v1.Timeouts
-	(*Label)(nil),                 // 63: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 64: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 65: muster.v1.Place
-	(*Replica)(nil),               // 66: muster.v1.Replica
-	(*SlowRank)(nil),              // 67: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 68: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 69: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 70: muster.v1.ProcRef
-	(Mode)(0),                     // 71: muster.v1.Mode
-	(Health)(0),                   // 72: muster.v1.Health
-	(*Assignment)(nil),            // 73: muster.v1.Assignment
-	(*FailedActor)(nil),           // 74: muster.v1.FailedActor
-	(Mail_Occasion)(0),            // 75: muster.v1.Mail.Occasion
-	(*TimeWarning)(nil),           // 76: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 77: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 78: muster.v1.Exit
+	(*Bill)(nil),                  // 52: muster.v1.Bill
+	(*JobSpec)(nil),               // 53: muster.v1.JobSpec
+	(*Condition)(nil),             // 54: muster.v1.Condition
+	(*Cause)(nil),                 // 55: muster.v1.Cause
+	(*GPUFault)(nil),              // 56: muster.v1.GPUFault
+	(*Archive)(nil),               // 57: muster.v1.Archive
+	(Phase)(0),                    // 58: muster.v1.Phase
+	(*Settings)(nil),              // 59: muster.v1.Settings
+	(*Brake)(nil),                 // 60: muster.v1.Brake
+	(*Security)(nil),              // 61: muster.v1.Security
+	(*WorldSpec)(nil),             // 62: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 63: muster.v1.Timeouts
+	(*Label)(nil),                 // 64: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 65: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 66: muster.v1.Place
+	(*Replica)(nil),               // 67: muster.v1.Replica
+	(*SlowRank)(nil),              // 68: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 69: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 70: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 71: muster.v1.ProcRef
+	(Mode)(0),                     // 72: muster.v1.Mode
+	(Health)(0),                   // 73: muster.v1.Health
+	(*Assignment)(nil),            // 74: muster.v1.Assignment
+	(*FailedActor)(nil),           // 75: muster.v1.FailedActor
+	(Mail_Occasion)(0),            // 76: muster.v1.Mail.Occasion
+	(*TimeWarning)(nil),           // 77: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 78: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 79: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	12,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -5921,85 +5942,86 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	6,   // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
 	50,  // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
 	51,  // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
-	52,  // 26: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	53,  // 27: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	53,  // 28: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	31,  // 29: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	35,  // 30: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	54,  // 31: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	7,   // 32: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	33,  // 33: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	34,  // 34: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	9,   // 35: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	55,  // 36: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	36,  // 37: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
-	14,  // 38: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
-	37,  // 39: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	56,  // 40: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	57,  // 41: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	58,  // 42: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	59,  // 43: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	60,  // 44: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	13,  // 45: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	13,  // 46: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
-	38,  // 47: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
-	43,  // 48: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	61,  // 49: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	62,  // 50: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	63,  // 51: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	53,  // 52: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	54,  // 53: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	54,  // 54: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	53,  // 55: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	23,  // 56: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	64,  // 57: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	21,  // 58: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	19,  // 59: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	65,  // 60: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	20,  // 61: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	66,  // 62: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	7,   // 63: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,   // 64: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	54,  // 65: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	55,  // 66: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	18,  // 67: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	39,  // 68: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	67,  // 69: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	30,  // 70: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
-	14,  // 71: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
-	17,  // 72: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
-	1,   // 73: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	40,  // 74: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	68,  // 75: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	69,  // 76: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	70,  // 77: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	63,  // 78: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	71,  // 79: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	72,  // 80: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	62,  // 81: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	73,  // 82: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	74,  // 83: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	24,  // 84: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	70,  // 85: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	70,  // 86: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	50,  // 87: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	50,  // 88: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,   // 89: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	41,  // 90: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	32,  // 91: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	21,  // 92: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	54,  // 93: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	62,  // 94: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	75,  // 95: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
-	76,  // 96: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	72,  // 97: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	77,  // 98: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	78,  // 99: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	100, // [100:100] is the sub-list for method output_type
-	100, // [100:100] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	52,  // 26: muster.v1.Totals.bill:type_name -> muster.v1.Bill
+	53,  // 27: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	54,  // 28: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	54,  // 29: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	31,  // 30: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	35,  // 31: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	55,  // 32: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	7,   // 33: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
+	33,  // 34: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	34,  // 35: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	9,   // 36: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
+	56,  // 37: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	36,  // 38: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	14,  // 39: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
+	37,  // 40: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	57,  // 41: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	58,  // 42: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	59,  // 43: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	60,  // 44: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	61,  // 45: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	13,  // 46: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	13,  // 47: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
+	38,  // 48: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
+	43,  // 49: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	62,  // 50: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	63,  // 51: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	64,  // 52: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	54,  // 53: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	55,  // 54: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	55,  // 55: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	54,  // 56: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	23,  // 57: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	65,  // 58: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	21,  // 59: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	19,  // 60: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	66,  // 61: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	20,  // 62: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	67,  // 63: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	7,   // 64: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,   // 65: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	55,  // 66: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	56,  // 67: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	18,  // 68: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	39,  // 69: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	68,  // 70: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	30,  // 71: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	14,  // 72: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
+	17,  // 73: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
+	1,   // 74: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	40,  // 75: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	69,  // 76: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	70,  // 77: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	71,  // 78: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	64,  // 79: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	72,  // 80: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	73,  // 81: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	63,  // 82: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	74,  // 83: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	75,  // 84: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	24,  // 85: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	71,  // 86: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	71,  // 87: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	50,  // 88: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	50,  // 89: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,   // 90: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	41,  // 91: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	32,  // 92: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	21,  // 93: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	55,  // 94: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	63,  // 95: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	76,  // 96: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
+	77,  // 97: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	73,  // 98: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	78,  // 99: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	79,  // 100: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	101, // [101:101] is the sub-list for method output_type
+	101, // [101:101] is the sub-list for method input_type
+	101, // [101:101] is the sub-list for extension type_name
+	101, // [101:101] is the sub-list for extension extendee
+	0,   // [0:101] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
