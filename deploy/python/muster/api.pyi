@@ -33,6 +33,36 @@ class RunTimes(Message):
     stepping_ms: b.int
     def __init__(_self, *, saving_ms: b.int | None = ..., first_step: b.int | None = ..., stepping_ms: b.int | None = ...) -> None: ...
 
+class Bill(Message):
+    class Amount(Message):
+        ranks: b.int
+        milli_cpus: b.int
+        memory_bytes: b.int
+        gpus: b.int
+        def __init__(_self, *, ranks: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., gpus: b.int | None = ...) -> None: ...
+    class Role(Message):
+        name: b.str
+        granted: Bill.Amount
+        peak_memory_bytes: b.int
+        def __init__(_self, *, name: b.str | None = ..., granted: Bill.Amount | None = ..., peak_memory_bytes: b.int | None = ...) -> None: ...
+    class Hosts(Message):
+        count: b.int
+        each: Bill.Amount
+        def __init__(_self, *, count: b.int | None = ..., each: Bill.Amount | None = ...) -> None: ...
+    class Attempt(Message):
+        number: b.int
+        held_ms: b.int
+        granted_cpu_ms: b.int
+        used_cpu_ms: b.int
+        lacks_cpu_time: b.bool
+        requeued: b.bool
+        def __init__(_self, *, number: b.int | None = ..., held_ms: b.int | None = ..., granted_cpu_ms: b.int | None = ..., used_cpu_ms: b.int | None = ..., lacks_cpu_time: b.bool | None = ..., requeued: b.bool | None = ...) -> None: ...
+    roles: t.MutableSequence[Bill.Role]
+    attempts: t.MutableSequence[Bill.Attempt]
+    unequal_hosts: t.MutableSequence[Bill.Hosts]
+    requested: Bill.Amount
+    def __init__(_self, *, roles: t.Iterable[Bill.Role] | None = ..., attempts: t.Iterable[Bill.Attempt] | None = ..., unequal_hosts: t.Iterable[Bill.Hosts] | None = ..., requested: Bill.Amount | None = ...) -> None: ...
+
 class Participant(Message):
     class Group(Message):
         name: b.str
@@ -827,7 +857,8 @@ class WorldView(Message):
     failure: b.int
     trouble: Trouble
     run_started_unix_ms: b.int
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., trouble: Trouble | None = ..., run_started_unix_ms: b.int | None = ...) -> None: ...
+    bill: Bill
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., trouble: Trouble | None = ..., run_started_unix_ms: b.int | None = ..., bill: Bill | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -2002,7 +2033,8 @@ class JobSummary(Message):
     batch: BatchRecord
     latest_run: LatestRun
     detail: Detail
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ...) -> None: ...
+    bill: Bill
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ..., bill: Bill | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str

@@ -1306,8 +1306,10 @@ type WorldView struct {
 	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	// As LatestRun.started_unix_ms.
 	RunStartedUnixMs int64 `protobuf:"varint,610,opt,name=run_started_unix_ms,json=runStartedUnixMs,proto3" json:"run_started_unix_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// As JobSummary.bill, for this world alone.
+	Bill          *Bill `protobuf:"bytes,710,opt,name=bill,proto3" json:"bill,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldView) Reset() {
@@ -1604,6 +1606,13 @@ func (x *WorldView) GetRunStartedUnixMs() int64 {
 		return x.RunStartedUnixMs
 	}
 	return 0
+}
+
+func (x *WorldView) GetBill() *Bill {
+	if x != nil {
+		return x.Bill
+	}
+	return nil
 }
 
 // PlaceView is the ranks of a world that run on one host together.
@@ -4154,8 +4163,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xf0\n" +
-	"\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\x96\v\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4201,7 +4209,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
 	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailure\x12-\n" +
 	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x12.\n" +
-	"\x13run_started_unix_ms\x18\xe2\x04 \x01(\x03R\x10runStartedUnixMs\"h\n" +
+	"\x13run_started_unix_ms\x18\xe2\x04 \x01(\x03R\x10runStartedUnixMs\x12$\n" +
+	"\x04bill\x18\xc6\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\"h\n" +
 	"\tPlaceView\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +
@@ -4484,15 +4493,16 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(*TimeAccount)(nil),                 // 55: muster.v1.TimeAccount
 	(Failure)(0),                        // 56: muster.v1.Failure
 	(*Trouble)(nil),                     // 57: muster.v1.Trouble
-	(*ProcRef)(nil),                     // 58: muster.v1.ProcRef
-	(Health)(0),                         // 59: muster.v1.Health
-	(Mode)(0),                           // 60: muster.v1.Mode
-	(*Assignment)(nil),                  // 61: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 62: muster.v1.RankUsage
-	(*Exec)(nil),                        // 63: muster.v1.Exec
-	(Event_Kind)(0),                     // 64: muster.v1.Event.Kind
-	(*Event)(nil),                       // 65: muster.v1.Event
-	(Assignment_State)(0),               // 66: muster.v1.Assignment.State
+	(*Bill)(nil),                        // 58: muster.v1.Bill
+	(*ProcRef)(nil),                     // 59: muster.v1.ProcRef
+	(Health)(0),                         // 60: muster.v1.Health
+	(Mode)(0),                           // 61: muster.v1.Mode
+	(*Assignment)(nil),                  // 62: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 63: muster.v1.RankUsage
+	(*Exec)(nil),                        // 64: muster.v1.Exec
+	(Event_Kind)(0),                     // 65: muster.v1.Event.Kind
+	(*Event)(nil),                       // 66: muster.v1.Event
+	(Assignment_State)(0),               // 67: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	4,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
@@ -4525,49 +4535,50 @@ var file_muster_v1_system_proto_depIdxs = []int32{
 	55, // 27: muster.v1.WorldView.account:type_name -> muster.v1.TimeAccount
 	56, // 28: muster.v1.WorldView.failure:type_name -> muster.v1.Failure
 	57, // 29: muster.v1.WorldView.trouble:type_name -> muster.v1.Trouble
-	58, // 30: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	59, // 31: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	60, // 32: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	46, // 33: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	17, // 34: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	61, // 35: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	62, // 36: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
-	3,  // 37: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	47, // 38: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	16, // 39: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	11, // 40: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	4,  // 41: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	63, // 42: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	41, // 43: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
-	4,  // 44: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 45: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
-	4,  // 46: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	64, // 47: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	65, // 48: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	42, // 49: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	11, // 50: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	34, // 51: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	11, // 52: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	58, // 53: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	14, // 54: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	16, // 55: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	37, // 56: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	38, // 57: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	65, // 58: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	11, // 59: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	58, // 60: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	43, // 61: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	44, // 62: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	11, // 63: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	14, // 64: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	65, // 65: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	59, // 66: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	66, // 67: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	68, // [68:68] is the sub-list for method output_type
-	68, // [68:68] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	58, // 30: muster.v1.WorldView.bill:type_name -> muster.v1.Bill
+	59, // 31: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	60, // 32: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	61, // 33: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	46, // 34: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	17, // 35: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	62, // 36: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	63, // 37: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	3,  // 38: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	47, // 39: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	16, // 40: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	11, // 41: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	4,  // 42: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	64, // 43: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	41, // 44: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
+	4,  // 45: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 46: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
+	4,  // 47: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	65, // 48: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	66, // 49: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	42, // 50: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	11, // 51: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	34, // 52: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	11, // 53: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	59, // 54: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	14, // 55: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	16, // 56: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	37, // 57: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	38, // 58: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	66, // 59: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	11, // 60: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	59, // 61: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	43, // 62: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	44, // 63: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	11, // 64: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	14, // 65: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	66, // 66: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	60, // 67: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	67, // 68: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	69, // [69:69] is the sub-list for method output_type
+	69, // [69:69] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }
