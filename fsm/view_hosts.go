@@ -125,6 +125,7 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 		Address:         rec.address(),
 		Labels:          h.labels,
 		Spec:            h.rec.Spec,
+		Timeouts:        rec.timeouts,
 		Health:          rec.health,
 		Cause:           cause,
 		ReportAgeNs:     s.core.ClockNs - lastReport,

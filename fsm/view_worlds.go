@@ -579,15 +579,18 @@ func (s *State) viewedMembers(rec *musterv1.WorldRecord, from uint32, ranks []ui
 type capturedMember struct {
 	rec        *record
 	lastReport int64
-	lacksHost  bool // the rank has no host, since its world has given up the machine that rec names
-	ended      bool // its world has ended, so it has no last report
+	// worldAddress is the address of a worker that has joined without one, as in Locate.
+	worldAddress string
+	lacksHost    bool // the rank has no host, since its world has given up the machine that rec names
+	ended        bool // its world has ended, so it has no last report
 }
 
 // captureMember reads a member of w. A host reports for its rank unless the program has joined, so
 // such a rank shows the last report of its host.
 func (s *State) captureMember(w *world, slot Slot) capturedMember {
 	m := capturedMember{rec: s.recs.at(slot), lastReport: s.lastReport.at(slot)}
-	if !m.rec.isHosted() || m.rec.programJoined {
+	if speaksForItself(m.rec) {
+		m.worldAddress = w.rec.Spec.GetAddress()
 		return m
 	}
 	if h := s.hostOf(w, m.rec.rank); h != nil {
@@ -602,8 +605,9 @@ func (s *State) captureMember(w *world, slot Slot) capturedMember {
 func (m capturedMember) view(c calendar) *musterv1.ProcView {
 	rec := m.rec
 	v := &musterv1.ProcView{
-		Proc: rec.ref(), Mode: rec.mode(), Address: rec.address(), Machine: rec.machine(), Labels: rec.labels(),
-		Health: rec.health, Cause: rec.cause(), SinceUnixMs: rec.extras().sinceMs,
+		Proc: rec.ref(), Mode: rec.mode(), Machine: rec.machine(), Labels: rec.labels(),
+		Address: cmp.Or(rec.address(), m.worldAddress),
+		Health:  rec.health, Cause: rec.cause(), SinceUnixMs: rec.extras().sinceMs,
 		FailedActors: rec.failedActors(), FailedActorCount: rec.failedActorCount(), Assignment: rec.assignment(),
 	}
 	if m.lacksHost {

@@ -16,7 +16,7 @@ const (
 	maxEarliest    = 100
 	maxRestarted   = 10000
 	maxExecutionID = 64
-	maxChanges     = 32
+	maxChanges     = 256 // more than there are settings, so that one request can set them all
 	maxProcTimeout = 365 * 24 * time.Hour
 	maxSlots       = 4096
 	maxReserved    = 64

@@ -1515,7 +1515,7 @@ type SetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required.
 	Meta *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
-	// At most 32, each setting once.
+	// At most 256, each setting once. Servers up to v1.5.0 accept 32.
 	Changes       []*SettingChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

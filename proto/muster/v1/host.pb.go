@@ -1117,9 +1117,13 @@ type HostView struct {
 	// Bytes of memory that its ranks really use. Only the leader has it, while the host is connected.
 	MeasuredMemoryBytes uint64 `protobuf:"varint,600,opt,name=measured_memory_bytes,json=measuredMemoryBytes,proto3" json:"measured_memory_bytes,omitempty"`
 	// As HostRecord.expected_gpus.
-	ExpectedGpus  uint32 `protobuf:"varint,700,opt,name=expected_gpus,json=expectedGpus,proto3" json:"expected_gpus,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ExpectedGpus uint32 `protobuf:"varint,700,opt,name=expected_gpus,json=expectedGpus,proto3" json:"expected_gpus,omitempty"`
+	// The cluster's timeouts when the host joined. It keeps them until it joins again.
+	Timeouts *Timeouts `protobuf:"bytes,750,opt,name=timeouts,proto3" json:"timeouts,omitempty"`
+	// The host is connected, and its agent receives changes of MemberSettings. Only the leader has it.
+	FollowsSettings bool `protobuf:"varint,751,opt,name=follows_settings,json=followsSettings,proto3" json:"follows_settings,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HostView) Reset() {
@@ -1360,6 +1364,20 @@ func (x *HostView) GetExpectedGpus() uint32 {
 		return x.ExpectedGpus
 	}
 	return 0
+}
+
+func (x *HostView) GetTimeouts() *Timeouts {
+	if x != nil {
+		return x.Timeouts
+	}
+	return nil
+}
+
+func (x *HostView) GetFollowsSettings() bool {
+	if x != nil {
+		return x.FollowsSettings
+	}
+	return false
 }
 
 // HostedPlace is a place of a world that a host has.
@@ -1813,7 +1831,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xe2\b\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xc0\t\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1849,7 +1867,9 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\tslow_jobs\x18\xc2\x03 \x01(\rR\bslowJobs\x12*\n" +
 	"\x10program_failures\x18\x92\x04 \x01(\rR\x0fprogramFailures\x123\n" +
 	"\x15measured_memory_bytes\x18\xd8\x04 \x01(\x04R\x13measuredMemoryBytes\x12$\n" +
-	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\"\x89\x01\n" +
+	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\x120\n" +
+	"\btimeouts\x18\xee\x05 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12*\n" +
+	"\x10follows_settings\x18\xef\x05 \x01(\bR\x0ffollowsSettings\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
@@ -1918,7 +1938,8 @@ var file_muster_v1_host_proto_goTypes = []any{
 	(*Label)(nil),                // 20: muster.v1.Label
 	(*Staleness)(nil),            // 21: muster.v1.Staleness
 	(Health)(0),                  // 22: muster.v1.Health
-	(*RequestMeta)(nil),          // 23: muster.v1.RequestMeta
+	(*Timeouts)(nil),             // 23: muster.v1.Timeouts
+	(*RequestMeta)(nil),          // 24: muster.v1.RequestMeta
 }
 var file_muster_v1_host_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.HostSpec.worlds:type_name -> muster.v1.ReservedWorld
@@ -1947,14 +1968,15 @@ var file_muster_v1_host_proto_depIdxs = []int32{
 	7,  // 23: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
 	14, // 24: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
 	5,  // 25: muster.v1.HostView.gpus:type_name -> muster.v1.GPUState
-	23, // 26: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 27: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
-	3,  // 28: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	23, // 26: muster.v1.HostView.timeouts:type_name -> muster.v1.Timeouts
+	24, // 27: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 28: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
+	3,  // 29: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_host_proto_init() }
