@@ -77,8 +77,10 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 	// The cordon of an unfit host is an event already.
 	needsEvent := s.isUnwellExit(exit) || isMissingUserExit(w, exit)
 	if isLastOfPlace && needsEvent {
-		text := "because " + rec.machine() + " could not start it: " + exit.Failure
-		s.emitMember(w, musterv1.Event_KIND_RESTARTED, rec, text)
+		e, _ := eventOfMembers(w.rec, musterv1.Event_KIND_RESTARTED, rec)
+		e.Restart = s.describeRestart(scopeRanks, musterv1.Cause_FAULT_HOST)
+		e.Text = "because " + rec.machine() + " could not start it: " + exit.Failure
+		s.emit(e)
 	}
 	s.unassignRank(w, slot, rec)
 	if isLastOfPlace {

@@ -359,19 +359,27 @@ func (s *State) setJobCondition(j *job, status musterv1.Status, reason string) {
 		rec.Condition.Status, rec.Condition.Reason = status, reason
 		rec.Condition.WasLive = was.WasLive || status == musterv1.Status_STATUS_LIVE
 	})
-	s.emitJob(j, status, reason)
+	e := eventOfJob(j, status, reason)
+	if status == musterv1.Status_STATUS_RESTARTING && was.Status != status {
+		e.Restart = s.describeRestart(scopeJob, j.rec.FirstCause.GetFault())
+	}
+	s.emit(e)
 }
 
 // emitJob emits an event about a job. status is 0 unless the event reports its condition.
 func (s *State) emitJob(j *job, status musterv1.Status, text string) {
-	s.emit(&musterv1.Event{
+	s.emit(eventOfJob(j, status, text))
+}
+
+func eventOfJob(j *job, status musterv1.Status, text string) *musterv1.Event {
+	return &musterv1.Event{
 		Kind:       musterv1.Event_KIND_JOB,
 		Job:        j.name(),
 		Generation: j.rec.Generation,
 		Team:       j.rec.Team,
 		Status:     status,
 		Text:       text,
-	})
+	}
 }
 
 // indexWorld adds a living world to the indexes of its role, or updates them.

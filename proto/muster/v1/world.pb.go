@@ -829,9 +829,9 @@ const (
 	Mail_OCCASION_FAIL Mail_Occasion = 3
 	// It hangs for the first time.
 	Mail_OCCASION_HANG Mail_Occasion = 4
-	// It starts again. An array never does.
+	// It starts again as a whole. An array never does.
 	Mail_OCCASION_REQUEUE Mail_Occasion = 5
-	// It has ended at its time limit.
+	// It has ended at its time limit, or was requeued there.
 	Mail_OCCASION_TIME_LIMIT Mail_Occasion = 6
 )
 
@@ -1071,6 +1071,63 @@ func (Event_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{29, 0}
 }
 
+// Scope is the part of a job that starts again.
+type Restart_Scope int32
+
+const (
+	// Never stored.
+	Restart_SCOPE_UNSPECIFIED Restart_Scope = 0
+	// Some ranks of a world.
+	Restart_SCOPE_RANKS Restart_Scope = 1
+	// One task or replica, while the rest of its job goes on.
+	Restart_SCOPE_WORLD Restart_Scope = 2
+	// The whole job, or a world outside of any job.
+	Restart_SCOPE_JOB Restart_Scope = 3
+)
+
+// Enum value maps for Restart_Scope.
+var (
+	Restart_Scope_name = map[int32]string{
+		0: "SCOPE_UNSPECIFIED",
+		1: "SCOPE_RANKS",
+		2: "SCOPE_WORLD",
+		3: "SCOPE_JOB",
+	}
+	Restart_Scope_value = map[string]int32{
+		"SCOPE_UNSPECIFIED": 0,
+		"SCOPE_RANKS":       1,
+		"SCOPE_WORLD":       2,
+		"SCOPE_JOB":         3,
+	}
+)
+
+func (x Restart_Scope) Enum() *Restart_Scope {
+	p := new(Restart_Scope)
+	*p = x
+	return p
+}
+
+func (x Restart_Scope) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Restart_Scope) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[15].Descriptor()
+}
+
+func (Restart_Scope) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[15]
+}
+
+func (x Restart_Scope) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Restart_Scope.Descriptor instead.
+func (Restart_Scope) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30, 0}
+}
+
 // Kind is what is wrong. Of several kinds, a job shows the first.
 type Trouble_Kind int32
 
@@ -1124,11 +1181,11 @@ func (x Trouble_Kind) String() string {
 }
 
 func (Trouble_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[15].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[16].Descriptor()
 }
 
 func (Trouble_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[15]
+	return &file_muster_v1_world_proto_enumTypes[16]
 }
 
 func (x Trouble_Kind) Number() protoreflect.EnumNumber {
@@ -1137,7 +1194,7 @@ func (x Trouble_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trouble_Kind.Descriptor instead.
 func (Trouble_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{32, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{33, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -3995,7 +4052,9 @@ type Event struct {
 	// The job that the event, or its world, belongs to.
 	Job string `protobuf:"bytes,290,opt,name=job,proto3" json:"job,omitempty"`
 	// With KIND_WORLD_STATUS: Condition.detail.
-	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
+	// With KIND_RESTARTED, and with KIND_JOB if the job restarts. It needs rules of version 7.
+	Restart       *Restart `protobuf:"bytes,700,opt,name=restart,proto3" json:"restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4191,6 +4250,68 @@ func (x *Event) GetDetail() *Detail {
 	return nil
 }
 
+func (x *Event) GetRestart() *Restart {
+	if x != nil {
+		return x.Restart
+	}
+	return nil
+}
+
+// Restart says what starts again, and why.
+type Restart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What starts again.
+	Scope Restart_Scope `protobuf:"varint,1,opt,name=scope,proto3,enum=muster.v1.Restart_Scope" json:"scope,omitempty"`
+	// The kind of the cause.
+	Fault         Cause_Fault `protobuf:"varint,2,opt,name=fault,proto3,enum=muster.v1.Cause_Fault" json:"fault,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Restart) Reset() {
+	*x = Restart{}
+	mi := &file_muster_v1_world_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Restart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Restart) ProtoMessage() {}
+
+func (x *Restart) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Restart.ProtoReflect.Descriptor instead.
+func (*Restart) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *Restart) GetScope() Restart_Scope {
+	if x != nil {
+		return x.Scope
+	}
+	return Restart_SCOPE_UNSPECIFIED
+}
+
+func (x *Restart) GetFault() Cause_Fault {
+	if x != nil {
+		return x.Fault
+	}
+	return Cause_FAULT_UNSPECIFIED
+}
+
 // WorldDrop describes an ended world whose record the cluster has dropped.
 type WorldDrop struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4206,7 +4327,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4218,7 +4339,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4231,7 +4352,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -4276,7 +4397,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4409,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4422,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Replica) GetJob() string {
@@ -4363,7 +4484,7 @@ type Trouble struct {
 
 func (x *Trouble) Reset() {
 	*x = Trouble{}
-	mi := &file_muster_v1_world_proto_msgTypes[32]
+	mi := &file_muster_v1_world_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4375,7 +4496,7 @@ func (x *Trouble) String() string {
 func (*Trouble) ProtoMessage() {}
 
 func (x *Trouble) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[32]
+	mi := &file_muster_v1_world_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4388,7 +4509,7 @@ func (x *Trouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
 func (*Trouble) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{32}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Trouble) GetKind() Trouble_Kind {
@@ -4720,7 +4841,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
 	"\bwas_live\x18\x05 \x01(\bR\awasLive\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xa4\v\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xd3\v\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -4748,7 +4869,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
 	"\x03job\x18\xa2\x02 \x01(\tR\x03job\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xd2\x05\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x12-\n" +
+	"\arestart\x18\xbc\x05 \x01(\v2\x12.muster.v1.RestartR\arestart\"\xd2\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -4789,7 +4911,15 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bKIND_GPU\x10\xb7\x02\x12\x0e\n" +
 	"\tKIND_SLOW\x10\xc2\x03\x12\x19\n" +
 	"\x14KIND_ACTOR_RECOVERED\x10\xb2\x05\x12\x13\n" +
-	"\x0eKIND_HOST_LATE\x10\xbc\x05\"Z\n" +
+	"\x0eKIND_HOST_LATE\x10\xbc\x05\"\xb8\x01\n" +
+	"\aRestart\x12.\n" +
+	"\x05scope\x18\x01 \x01(\x0e2\x18.muster.v1.Restart.ScopeR\x05scope\x12,\n" +
+	"\x05fault\x18\x02 \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\"O\n" +
+	"\x05Scope\x12\x15\n" +
+	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vSCOPE_RANKS\x10\x01\x12\x0f\n" +
+	"\vSCOPE_WORLD\x10\x02\x12\r\n" +
+	"\tSCOPE_JOB\x10\x03\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +
@@ -4877,8 +5007,8 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
 	(Mode)(0),                 // 1: muster.v1.Mode
@@ -4895,95 +5025,100 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(Cause_Fault)(0),          // 12: muster.v1.Cause.Fault
 	(Mail_Occasion)(0),        // 13: muster.v1.Mail.Occasion
 	(Event_Kind)(0),           // 14: muster.v1.Event.Kind
-	(Trouble_Kind)(0),         // 15: muster.v1.Trouble.Kind
-	(*Label)(nil),             // 16: muster.v1.Label
-	(*ProcRef)(nil),           // 17: muster.v1.ProcRef
-	(*Shape)(nil),             // 18: muster.v1.Shape
-	(*Exec)(nil),              // 19: muster.v1.Exec
-	(*Image)(nil),             // 20: muster.v1.Image
-	(*Mount)(nil),             // 21: muster.v1.Mount
-	(*SecretVariable)(nil),    // 22: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),     // 23: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),        // 24: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),        // 25: muster.v1.PhaseLimit
-	(*Assignment)(nil),        // 26: muster.v1.Assignment
-	(*Exit)(nil),              // 27: muster.v1.Exit
-	(*RankUsage)(nil),         // 28: muster.v1.RankUsage
-	(*GPUUsage)(nil),          // 29: muster.v1.GPUUsage
-	(*Standby)(nil),           // 30: muster.v1.Standby
-	(*Cause)(nil),             // 31: muster.v1.Cause
-	(*Timeouts)(nil),          // 32: muster.v1.Timeouts
-	(*WorldSpec)(nil),         // 33: muster.v1.WorldSpec
-	(*CallerLease)(nil),       // 34: muster.v1.CallerLease
-	(*Ulimits)(nil),           // 35: muster.v1.Ulimits
-	(*Elastic)(nil),           // 36: muster.v1.Elastic
-	(*Upload)(nil),            // 37: muster.v1.Upload
-	(*Archive)(nil),           // 38: muster.v1.Archive
-	(*Environment)(nil),       // 39: muster.v1.Environment
-	(*Resources)(nil),         // 40: muster.v1.Resources
-	(*NodeRates)(nil),         // 41: muster.v1.NodeRates
-	(*Mail)(nil),              // 42: muster.v1.Mail
-	(*TimeWarning)(nil),       // 43: muster.v1.TimeWarning
-	(*Condition)(nil),         // 44: muster.v1.Condition
-	(*Event)(nil),             // 45: muster.v1.Event
-	(*WorldDrop)(nil),         // 46: muster.v1.WorldDrop
-	(*Replica)(nil),           // 47: muster.v1.Replica
-	(*Trouble)(nil),           // 48: muster.v1.Trouble
-	(*GPUFault)(nil),          // 49: muster.v1.GPUFault
-	(*Detail)(nil),            // 50: muster.v1.Detail
+	(Restart_Scope)(0),        // 15: muster.v1.Restart.Scope
+	(Trouble_Kind)(0),         // 16: muster.v1.Trouble.Kind
+	(*Label)(nil),             // 17: muster.v1.Label
+	(*ProcRef)(nil),           // 18: muster.v1.ProcRef
+	(*Shape)(nil),             // 19: muster.v1.Shape
+	(*Exec)(nil),              // 20: muster.v1.Exec
+	(*Image)(nil),             // 21: muster.v1.Image
+	(*Mount)(nil),             // 22: muster.v1.Mount
+	(*SecretVariable)(nil),    // 23: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),     // 24: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),        // 25: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),        // 26: muster.v1.PhaseLimit
+	(*Assignment)(nil),        // 27: muster.v1.Assignment
+	(*Exit)(nil),              // 28: muster.v1.Exit
+	(*RankUsage)(nil),         // 29: muster.v1.RankUsage
+	(*GPUUsage)(nil),          // 30: muster.v1.GPUUsage
+	(*Standby)(nil),           // 31: muster.v1.Standby
+	(*Cause)(nil),             // 32: muster.v1.Cause
+	(*Timeouts)(nil),          // 33: muster.v1.Timeouts
+	(*WorldSpec)(nil),         // 34: muster.v1.WorldSpec
+	(*CallerLease)(nil),       // 35: muster.v1.CallerLease
+	(*Ulimits)(nil),           // 36: muster.v1.Ulimits
+	(*Elastic)(nil),           // 37: muster.v1.Elastic
+	(*Upload)(nil),            // 38: muster.v1.Upload
+	(*Archive)(nil),           // 39: muster.v1.Archive
+	(*Environment)(nil),       // 40: muster.v1.Environment
+	(*Resources)(nil),         // 41: muster.v1.Resources
+	(*NodeRates)(nil),         // 42: muster.v1.NodeRates
+	(*Mail)(nil),              // 43: muster.v1.Mail
+	(*TimeWarning)(nil),       // 44: muster.v1.TimeWarning
+	(*Condition)(nil),         // 45: muster.v1.Condition
+	(*Event)(nil),             // 46: muster.v1.Event
+	(*Restart)(nil),           // 47: muster.v1.Restart
+	(*WorldDrop)(nil),         // 48: muster.v1.WorldDrop
+	(*Replica)(nil),           // 49: muster.v1.Replica
+	(*Trouble)(nil),           // 50: muster.v1.Trouble
+	(*GPUFault)(nil),          // 51: muster.v1.GPUFault
+	(*Detail)(nil),            // 52: muster.v1.Detail
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	16, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	22, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	17, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	23, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	7,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	20, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
-	21, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	21, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	22, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
 	8,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	25, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	26, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
 	9,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	27, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	28, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
 	10, // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
-	28, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	30, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	29, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	29, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	31, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	30, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
 	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	27, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	28, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
 	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	49, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	50, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
-	18, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	19, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	51, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	52, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
+	19, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	20, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
 	5,  // 21: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	32, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	16, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	23, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	24, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	40, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	43, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	36, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	37, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	39, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	35, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	34, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
-	42, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
-	41, // 34: muster.v1.Resources.node_rates:type_name -> muster.v1.NodeRates
+	33, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	17, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	24, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	25, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	41, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	44, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	37, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	38, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	40, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	36, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	35, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
+	43, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
+	42, // 34: muster.v1.Resources.node_rates:type_name -> muster.v1.NodeRates
 	13, // 35: muster.v1.Mail.occasions:type_name -> muster.v1.Mail.Occasion
 	3,  // 36: muster.v1.Condition.status:type_name -> muster.v1.Status
-	50, // 37: muster.v1.Condition.detail:type_name -> muster.v1.Detail
+	52, // 37: muster.v1.Condition.detail:type_name -> muster.v1.Detail
 	14, // 38: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
 	0,  // 39: muster.v1.Event.role:type_name -> muster.v1.Role
 	3,  // 40: muster.v1.Event.status:type_name -> muster.v1.Status
 	2,  // 41: muster.v1.Event.health:type_name -> muster.v1.Health
-	27, // 42: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	46, // 43: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	50, // 44: muster.v1.Event.detail:type_name -> muster.v1.Detail
-	15, // 45: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	28, // 42: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	48, // 43: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	52, // 44: muster.v1.Event.detail:type_name -> muster.v1.Detail
+	47, // 45: muster.v1.Event.restart:type_name -> muster.v1.Restart
+	15, // 46: muster.v1.Restart.scope:type_name -> muster.v1.Restart.Scope
+	12, // 47: muster.v1.Restart.fault:type_name -> muster.v1.Cause.Fault
+	16, // 48: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
+	49, // [49:49] is the sub-list for method output_type
+	49, // [49:49] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -5004,8 +5139,8 @@ func file_muster_v1_world_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      16,
-			NumMessages:   33,
+			NumEnums:      17,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
