@@ -264,8 +264,8 @@ func (s *State) startOthersAgain(w *world) {
 		}
 	}
 	if len(restarted) > 0 {
-		s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, restarted,
-			"because rank 0 got another host")
+		restart := s.describeRestart(scopeRanks, musterv1.Cause_FAULT_HOST)
+		s.emitRestarted(w, restarted, restart, "because rank 0 got another host")
 	}
 	if s.follows(driversCloseHosts) { // a GPU that kept its running rank may take no new one
 		keepsDevices := func(p *musterv1.PlaceRecord) bool { return !s.hostAt(p.Host).withholds(p) }

@@ -325,6 +325,7 @@ func (s *State) nextAttempt(w *world) {
 	s.advanceAttempt(w, pauseNs)
 	s.renewRanks(w, ranks)
 
+	requeuesBefore := w.rec.Requeues
 	gaveUpAllHosts := s.giveUpHostsAfterEpisode(w, cause, all)
 	// The leave-by time of the stop is cleared only now. The call above needs it to limit the
 	// programs that still run on the hosts that w gives up (endStrays).
@@ -338,8 +339,12 @@ func (s *State) nextAttempt(w *world) {
 	if ranksMeetAnew {
 		s.setMaster(w, nil, 0)
 	}
-	text := fmt.Sprintf("for attempt %d", w.rec.Attempt)
-	s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, text)
+	restart := s.describeEpisode(w, endedEpisode{
+		cause:     cause,
+		isWhole:   all || gaveUpAllHosts || len(ranks) == int(Size(w.rec.Spec)),
+		isAtLimit: w.rec.Requeues > requeuesBefore,
+	})
+	s.emitRestarted(w, ranks, restart, fmt.Sprintf("for attempt %d", w.rec.Attempt))
 	s.takeGrowth(w)
 
 	if h := s.drainedHost(w); h != nil { // its drain began during the episode

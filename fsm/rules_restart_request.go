@@ -194,7 +194,7 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 	}
 	s.vacateLostHosts(w)
 	s.takeBackUnsuitable(w.places.Values())
-	s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, "by an operator")
+	s.emitRestarted(w, ranks, s.describeRestart(scopeRanks, musterv1.Cause_FAULT_REQUEST), "by an operator")
 	s.scheduleSpawns(w)
 	s.noteUnhealthyReason(w, fmt.Sprintf("%s: restarted", printRanks(ranks)))
 	s.settle()
