@@ -118,7 +118,7 @@ func TestQueries_AnswerTheLinesOfClients(t *testing.T) {
 		p.expect(t, "squeue --job 1 --json", 0, `"jobs": \[\s*\]`)
 	})
 	p.expect(t, "squeue --json=v0.0.39", 1, `only the layout v0.0.42`)
-	p.expect(t, "scontrol show node --json", 1, `only 'show job' has --json`)
+	p.expect(t, "scontrol show node --json", 1, `unrecognized option '--json': only jobs have this format`)
 	p.expect(t, "squeue --helpFormat", 0, `^account\naccruetime\n`)
 	p.expect(t, "sinfo --helpformat", 0, `^%a\n%b\n`)
 }

@@ -58,6 +58,8 @@ func newCommand(c *base.Globals, cmd *cobra.Command, s syntax, run func(*call) e
 		case err != nil:
 		case k.given.Has("help"):
 			return cmd.Help()
+		case k.given.Has("version") && cmd.Name() == "sinfo": // TorchX fails on any word after the number
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), "slurm", slurm.Version)
 		case k.given.Has("version"):
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "slurm %s (Muster %s)\n", slurm.Version, c.Version)
 		default:

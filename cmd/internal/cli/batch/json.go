@@ -3,6 +3,7 @@ package batch
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"io"
 	"iter"
 	"strings"
@@ -12,14 +13,19 @@ import (
 )
 
 // --json prints jobs in the layout of Slurm 24.11. squeue and scontrol share one form of a job
-// (squeue_json.go), and sacct has another (sacct_json.go). Both omit the keys for which Muster
-// never has a value. The rows are those of the tables, so the servers have already removed what the
-// caller may not read of a private job.
+// (squeue_json.go), and sacct has another (sacct_json.go). Both omit the optional keys for which
+// Muster never has a value. The rows are those of the tables, so the servers have already removed
+// what the caller may not read of a private job.
 
 // jsonLayout is Slurm's name for the default layout of 24.11.
 const jsonLayout = "v0.0.42"
 
 type object = map[string]any
+
+// errNoJSON refuses --json for anything but jobs. It begins like the error of a Slurm that lacks
+// the option, because clients such as SkyPilot fall back to text only after those words.
+var errNoJSON = errors.New("unrecognized option '--json': only jobs have this format; " +
+	"omit the option, or use 'muster hosts -o json' or 'muster status -o json'")
 
 // checkJSONLayout refuses a --json that names another layout.
 func (k *call) checkJSONLayout() error {

@@ -96,26 +96,36 @@ func midnightOf(t time.Time) time.Time {
 
 var errMoment = fmt.Errorf("%w; use YYYY-MM-DD[THH:MM[:SS]], MM/DD[/YY], HH:MM, today or now-2days", slurm.ErrTime)
 
-// parseMoment reads a time in one of Slurm's forms.
+// parseMoment reads a time in one of Slurm's forms. Most have a day, a time of day, or both, in
+// either order. Like Slurm, it accepts "T", "-" or spaces between them.
 func parseMoment(text string, now time.Time) (time.Time, error) {
-	today := midnightOf(now)
-	noon := time.Date(now.Year(), now.Month(), now.Day(), 12, 0, 0, 0, now.Location()) // a day may have 23 or 25 hours
-	text = strings.ToUpper(text)
-	words := map[string]time.Time{
-		"NOW": now, "TODAY": today, "MIDNIGHT": today, "NOON": noon, "TOMORROW": today.AddDate(0, 0, 1),
-	}
-	if t, ok := words[text]; ok {
-		return t, nil
+	text = strings.ToUpper(strings.TrimSpace(text))
+	if digits, ok := strings.CutPrefix(text, "UTS"); ok {
+		seconds, err := strconv.ParseUint(digits, 10, 32)
+		if err != nil {
+			return time.Time{}, errMoment
+		}
+		return time.Unix(int64(seconds), 0).In(now.Location()), nil
 	}
 	if t, ok := parseOffset(text, now); ok {
 		return t, nil
 	}
-	return parseDate(text, now)
+	dayText, clockText := splitMoment(text)
+	day, isDay := parseDay(cmp.Or(dayText, "TODAY"), now)
+	clock, isClock := parseTimeOfDay(cmp.Or(clockText, "MIDNIGHT"))
+	if text == "" || !isDay || !isClock {
+		return time.Time{}, errMoment
+	}
+	// Adding the time of day to midnight would be wrong on a day of 23 or 25 hours.
+	return time.Date(day.Year(), day.Month(), day.Day(), clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), now.Location()), nil
 }
 
-// parseOffset reads a time such as NOW-2DAYS. A number without a unit counts seconds.
+// parseOffset reads NOW, or a time such as NOW-2DAYS. A number without a unit counts seconds.
 func parseOffset(text string, now time.Time) (_ time.Time, ok bool) {
-	m := regexp.MustCompile(`^NOW([+-]\d{1,9})([A-Z]*?)S?$`).FindStringSubmatch(text)
+	if text == "NOW" {
+		return now, true
+	}
+	m := regexp.MustCompile(`^NOW *([+-]\d{1,9})([A-Z]*?)S?$`).FindStringSubmatch(text)
 	if m == nil {
 		return time.Time{}, false
 	}
@@ -125,24 +135,52 @@ func parseOffset(text string, now time.Time) (_ time.Time, ok bool) {
 	return time.Unix(now.Unix()+count*seconds, 0).In(now.Location()), ok
 }
 
-// parseDate reads a date, a time of day, or both.
-func parseDate(text string, now time.Time) (time.Time, error) {
-	// Each date layout ends with the separator before a time of day, and is tried alone, with minutes
-	// and with seconds. If it lacks the year or the whole date, prefix adds that part to the layout,
-	// and now.Format(prefix) adds today's value to the text.
-	for _, dateLayout := range []string{"2006-1-2T", "1/2/06-", "1.2.06-", "010206-", "1/2-", "1.2-", "0102-", ""} {
-		prefix := ""
-		switch {
-		case dateLayout == "":
-			prefix = "2006-01-02 "
-		case !strings.Contains(dateLayout, "06"):
-			prefix = "2006 "
-		}
-		for _, form := range []string{strings.TrimRight(dateLayout, "T-"), dateLayout + "15:04", dateLayout + "15:04:05"} {
-			if t, err := time.ParseInLocation(prefix+form, now.Format(prefix)+text, now.Location()); err == nil && text != "" {
-				return t, nil
-			}
+// splitMoment cuts the time of day from the beginning or the end of text. Either part may be empty.
+func splitMoment(text string) (day, clock string) {
+	const timeOfDay = `(\d\d?:[\d:.,]+ *(?:AM|PM)?|MIDNIGHT|NOON|FIKA|TEATIME)`
+	if m := regexp.MustCompile(`^(.*?)[ T-]*` + timeOfDay + `$`).FindStringSubmatch(text); m != nil {
+		return m[1], m[2]
+	}
+	if m := regexp.MustCompile(`^` + timeOfDay + `[ -]+(.*)$`).FindStringSubmatch(text); m != nil {
+		return m[2], m[1]
+	}
+	return text, ""
+}
+
+// parseTimeOfDay returns a time of which only the hour and the smaller units count.
+func parseTimeOfDay(text string) (_ time.Time, ok bool) {
+	words := map[string]string{"MIDNIGHT": "0:00", "NOON": "12:00", "FIKA": "15:00", "TEATIME": "16:00"}
+	text = cmp.Or(words[text], strings.ReplaceAll(text, " ", ""))
+	return parseAny(text, "15:04", "15:04:05", "3:04PM", "3:04:05PM")
+}
+
+// parseDay returns a time of which only the date counts. As for Slurm's sacct, a date without a
+// year is in the last year if its month is still to come.
+func parseDay(text string, now time.Time) (_ time.Time, ok bool) {
+	switch text {
+	case "TODAY":
+		return now, true
+	case "TOMORROW":
+		return now.AddDate(0, 0, 1), true
+	}
+	if day, ok := parseAny(text, "2006-1-2", "1/2/06", "1.2.06", "010206"); ok {
+		return day, true
+	}
+	day, ok := parseAny(text, "1/2", "1.2", "0102")
+	year := now.Year()
+	if day.Month() > now.Month() {
+		year--
+	}
+	dated := day.AddDate(year, 0, 0) // time.Parse has chosen the year 0, which has a 29 February
+	return dated, ok && dated.Day() == day.Day()
+}
+
+// parseAny parses text with the first layout that fits.
+func parseAny(text string, layouts ...string) (_ time.Time, ok bool) {
+	for _, layout := range layouts {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, true
 		}
 	}
-	return time.Time{}, errMoment
+	return time.Time{}, false
 }

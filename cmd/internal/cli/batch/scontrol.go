@@ -80,8 +80,6 @@ func runScontrol(k *call) error {
 	return fmt.Errorf("invalid keyword: %.80s: Muster does not support it; %s", k.args[0], advice)
 }
 
-var errNoJSON = errors.New("only 'show job' has --json: omit it, or use 'muster hosts -o json' or 'muster status -o json'")
-
 func (k *call) ping() error {
 	if k.given.Has("json") {
 		return errNoJSON

@@ -48,6 +48,9 @@ func runSinfo(k *call) error {
 	if len(k.args) > 0 {
 		return fmt.Errorf("unrecognized argument %.80q: specify hosts with -n, or partitions with -p", k.args[0])
 	}
+	if k.given.Has("json") {
+		return errNoJSON
+	}
 	if err := k.checkQuery(); err != nil {
 		return err
 	}

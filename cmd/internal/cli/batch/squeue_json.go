@@ -80,17 +80,30 @@ func (r *jobRow) queueJSON() object {
 	}
 }
 
-// resourcesJSON describes the nodes in the order of their ranks. It is empty while a job has none.
+// resourcesJSON describes the nodes in the order of their ranks. It is empty while a job has none,
+// as under Slurm. Otherwise Slurm's schema requires each of these keys, and clients rely on that.
 func (r *jobRow) resourcesJSON() object {
 	if r.hosts == nil {
 		return object{}
 	}
+	// Slurm counts as used what the steps of a job have reserved. The servers do not know about
+	// steps or cores, so all resources count as used, and the list of sockets is empty.
+	cpus := object{"count": r.cpus() / r.nodes, "used": r.cpus() / r.nodes}
+	memory := object{"allocated": r.megabytesPerNode(), "used": r.megabytesPerNode()}
 	var allocation []object
 	for i, name := range r.hosts {
-		allocation = append(allocation, object{
-			"index": i, "name": name, "cpus": object{"count": r.cpus() / r.nodes}, "memory": object{"allocated": r.megabytesPerNode()},
-		})
+		allocation = append(allocation, object{"index": i, "name": name, "cpus": cpus, "memory": memory, "sockets": []object{}})
 	}
-	nodes := object{"count": r.nodes, "list": r.nodeList, "whole": r.spec.GetWholeHosts(), "allocation": allocation}
-	return object{"cpus": r.cpus(), "nodes": nodes}
+	sharing := "ONE_ROW" // other jobs may use the node's other CPUs
+	if r.spec.GetWholeHosts() {
+		sharing = "RESERVED"
+	}
+	return object{
+		"cpus":             r.cpus(),
+		"threads_per_core": numberOf(1),
+		"select_type":      []string{"CPU", "MEMORY"}, // SelectTypeParameters of configRecord
+		"nodes": object{
+			"count": r.nodes, "list": r.nodeList, "whole": r.spec.GetWholeHosts(), "select_type": []string{sharing}, "allocation": allocation,
+		},
+	}
 }
