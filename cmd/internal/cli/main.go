@@ -29,6 +29,7 @@ func Main(build string) int {
 	if code, isInit := daemon.AsFirstProcess(); isInit {
 		return code
 	}
+	daemon.AdoptTimeZone()
 	expandDirectoryVariables()
 	ctx, stop := daemon.UntilSignal()
 	defer stop()
