@@ -200,16 +200,17 @@ func newAccessRevoke(c *base.Globals) *cobra.Command {
 created from it.
 
 The sessions of a revoked identity are closed on all nodes. Its hosts are treated as lost and
-removed from the pool. Its jobs keep running, and the command lists the jobs that NAME still owns.`,
+removed from the pool. Its interactive jobs, from 'muster shell', salloc or srun, end. Its other jobs
+keep running. The command lists both kinds of job.`,
 		Example: "  muster access revoke ann",
 		Args:    base.ExactArgs("one name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			var remaining *musterv1.ListJobsResponse
+			var remaining remainingJobs
 			revoke := func(cluster *client.Cluster, ctx context.Context, req *musterv1.RevokeRequest) (*musterv1.RevokeResponse, error) {
 				answer, err := cluster.Revoke(ctx, req)
 				if err == nil { // the revocation has succeeded, even if the listing fails
-					remaining, _ = cluster.ListJobs(ctx, &musterv1.ListJobsRequest{Owner: req.Name, Brief: true})
+					remaining, _ = readRemainingJobs(ctx, cluster, req.Name)
 				}
 				return answer, err
 			}
@@ -226,35 +227,12 @@ removed from the pool. Its jobs keep running, and the command lists the jobs tha
 				for _, note := range a.GetNotes() {
 					t.Line("%s", render.OneLine(note))
 				}
-				printRemainingJobs(t, req.Name, remaining.GetJobs())
+				remaining.print(t, req.Name)
 			})
 		},
 	}
 	flagdef.Bool(cmd, &req.AllBelow, "all-below", false, "also revoke all identities that this identity invited, directly or indirectly")
 	return cmd
-}
-
-// printRemainingJobs names the living jobs of a revoked identity.
-func printRemainingJobs(t *render.Buffer, owner string, jobs []*musterv1.JobSummary) {
-	const maxNamed = 10
-	if len(jobs) == 0 {
-		return
-	}
-	var names []string
-	var gpus, waitingTasks uint32
-	for _, job := range jobs {
-		names = append(names, job.Job)
-		waitingTasks += job.Parts.GetWaiting()
-		if job.Status != musterv1.Status_STATUS_PENDING {
-			gpus += job.Gpus
-		}
-	}
-	if more := len(names) - maxNamed; more > 0 {
-		names = append(names[:maxNamed], fmt.Sprint("and ", more, " more"))
-	}
-	t.Line("%s still has %s, with %s in use and %s: %s.", owner, render.Plural(uint32(len(jobs)), "job"),
-		render.Plural(gpus, "GPU"), render.Plural(waitingTasks, "waiting task"), strings.Join(names, ", "))
-	t.Line("They keep running until you stop them with 'muster cancel JOB'. To list them, run 'muster jobs --owner %s'.", owner)
 }
 
 func newAccessCA(c *base.Globals) *cobra.Command {
