@@ -34,6 +34,9 @@ const (
 	maxScanned      = 5000    // the events that it visits, including those that it omits
 )
 
+// beforeFirstEvent is the WatchRequest.From that asks for all events. Their numbers are greater.
+const beforeFirstEvent = 1
+
 // Watch returns the next events after q.From, which may be none. The watcher continues from the
 // number in the answer: at once if the state's number is greater, otherwise when an entry has been
 // applied.
@@ -43,13 +46,17 @@ func (s *State) Watch(r Rights, q *musterv1.WatchRequest) *musterv1.WatchRespons
 	if q.GetAccess() {
 		ring, lastDropped = s.audit, s.core.AuditDropped
 	}
+	// Audit events outlast a restore. Without a restore, a number before the epoch is from a cluster
+	// that this one has replaced, unless it only asks for all events.
+	wantsWholeHistory := from == beforeFirstEvent && s.core.RestoreEpoch == 0
+	isOfOtherHistory := from < s.core.Epoch && !q.GetAccess() && !wantsWholeHistory
 	out := &musterv1.WatchResponse{Number: from, ClockNs: s.core.ClockNs}
 	switch {
 	case from == 0: // the watcher wants only future events
 		out.Number = s.core.Number
 	case from >= s.core.Number:
 		return out // nothing is new; a greater number may come from a node that is ahead of this one
-	case from < s.core.Epoch && !q.GetAccess(): // audit events outlast a restore
+	case isOfOtherHistory:
 		out.Restored = s.core.Epoch
 	case from < lastDropped:
 		out.Compacted = lastDropped
