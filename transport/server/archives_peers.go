@@ -24,7 +24,7 @@ const copyStall = time.Minute
 
 // bulkOptions bound the memory of a copy by fixed windows.
 var bulkOptions = []grpc.DialOption{
-	grpc.WithInitialWindowSize(512 << 10), grpc.WithInitialConnWindowSize(1 << 20),
+	grpc.WithStaticStreamWindowSize(512 << 10), grpc.WithStaticConnWindowSize(1 << 20),
 }
 
 func (v *archiveService) HeldArchives(_ context.Context, q *musterv1.HeldArchivesRequest) (*musterv1.HeldArchivesResponse, error) {

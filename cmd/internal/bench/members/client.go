@@ -86,7 +86,7 @@ func (c *Client) findLeader(ctx context.Context) error {
 	for range c.connections {
 		conn, err := c.cfg.NewConn(c.leader,
 			// Fix the window sizes. With dynamic windows, gRPC sends a ping after nearly every message.
-			grpc.WithInitialWindowSize(1<<20), grpc.WithInitialConnWindowSize(4<<20))
+			grpc.WithStaticStreamWindowSize(1<<20), grpc.WithStaticConnWindowSize(4<<20))
 		if err != nil {
 			return fmt.Errorf("connect to %s: %w", c.leader, err)
 		}
