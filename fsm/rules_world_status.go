@@ -30,13 +30,15 @@ import (
 //	                                         during a pause
 //
 // Two timeouts evict a world, which then stops and ends as Failed. The start timeout applies until
-// the world is Live in its attempt. After that, the eviction timeout applies while it is Unhealthy.
+// all ranks have started in its attempt. After that, the eviction timeout applies while it is
+// Unhealthy. Usually the world becomes Live in between. It does not if a rank fails before the last
+// one starts, and then its condition has CODE_ALL_STARTED.
 //
 // A world is in trouble from a failure until it is Live again, or has ended. setCondition adds up
 // that time, which users see as lost time.
 //
-// Scripts in testdata: world_lifecycle.txt, starting.txt, evictions.txt, hosts_start_timeout.txt,
-// preempt_start_timeout.txt and restart_after_eviction_time.txt.
+// Scripts in testdata: world_lifecycle.txt, starting.txt, started_unhealthy.txt, evictions.txt,
+// hosts_start_timeout.txt, preempt_start_timeout.txt and restart_after_eviction_time.txt.
 
 // touch notes that w has changed and must be settled. The pool is never settled.
 func (s *State) touch(w *world) {
@@ -185,6 +187,7 @@ func (s *State) settleStatusOfAttempt(w *world) {
 		}
 	case isStarting(w.rec.Condition):
 		s.settleStart(w)
+		s.endUnhealthyStart(w)
 	case hasStatusLive:
 		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, w.reason)
 		if timeout := w.rec.Timeouts.EvictionNs; timeout != Never {
@@ -193,13 +196,36 @@ func (s *State) settleStatusOfAttempt(w *world) {
 	}
 }
 
-// isStarting reports whether a world is Starting, or is Unhealthy before it was Live in its
-// attempt. A Pending world is not starting.
+// isStarting reports whether a world is Starting, or is Unhealthy before it has started. A Pending
+// world is not starting.
 func isStarting(c *musterv1.Condition) bool {
 	if c.Status == musterv1.Status_STATUS_UNHEALTHY {
-		return !c.WasLive
+		return !hasStarted(c)
 	}
 	return c.Status == musterv1.Status_STATUS_STARTING
+}
+
+// hasStarted reports whether all ranks of a world have started in its attempt.
+func hasStarted(c *musterv1.Condition) bool {
+	return c.WasLive || c.Detail.GetCode() == musterv1.Detail_CODE_ALL_STARTED
+}
+
+// endUnhealthyStart ends the start of w if w is Unhealthy, but lacks no rank. That is stored, so
+// that the start timeout does not return when a failed rank is restarted on request.
+func (s *State) endUnhealthyStart(w *world) {
+	size, _ := wantedSize(w.rec.Spec)
+	hasAllRanks := w.joined > 0 && w.joined >= size
+	isUnhealthy := w.rec.Condition.Status == musterv1.Status_STATUS_UNHEALTHY
+	if !hasAllRanks || !isUnhealthy || !s.follows(startedWorldsHaveNoStartTimeout) {
+		return
+	}
+	if len(s.vacantPlaces(w)) > 0 { // A host will replace a lost rank that had joined by itself.
+		return
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Condition.Detail = s.detail(musterv1.Detail_CODE_ALL_STARTED)
+	})
+	s.armTimer(TimerEviction, w.rec)
 }
 
 // settleStart makes a starting world Unhealthy for as long as one of its ranks is. Its start
@@ -340,7 +366,7 @@ func (s *State) timeInTrouble(rec *musterv1.WorldRecord) int64 {
 
 // The following functions are the deadlines and the actions of the two timeouts.
 
-// startDeadline returns when a world is evicted unless it has been Live in its attempt. The timeout
+// startDeadline returns when a world is evicted unless it has started in its attempt. The timeout
 // usually counts only while the world is starting, so it may be Pending for any time. A world that
 // waits for other roles or for its image has no deadline.
 func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
@@ -354,7 +380,7 @@ func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	case musterv1.Status_STATUS_PENDING:
 		applies = includesWait
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY:
-		applies = !rec.Condition.WasLive
+		applies = !hasStarted(rec.Condition)
 	}
 	since = afterImageWait(rec, since)
 	if rec.LateHosts != nil && !includesWait {
@@ -378,6 +404,10 @@ func (s *State) startTimeoutIncludesWait(rec *musterv1.WorldRecord) bool {
 
 // evictUnstarted evicts a world whose start timeout has passed. The reason names what it lacks.
 func (s *State) evictUnstarted(w *world) {
+	s.endUnhealthyStart(w) // Its last rank may have started under older rules.
+	if hasStarted(w.rec.Condition) {
+		return
+	}
 	n, _ := wantedSize(w.rec.Spec)
 	missing := s.whyWaiting(w)
 	switch {
@@ -389,10 +419,10 @@ func (s *State) evictUnstarted(w *world) {
 	s.evict(w, fmt.Sprintf("not Live within %v of its creation (%s)", nanoseconds(w.rec.Timeouts.StartNs), missing))
 }
 
-// evictionDeadline returns when a world that was Live has been Unhealthy for too long. A world with
-// lost ranks is not evicted while its program still reports steps.
+// evictionDeadline returns when a world that has started has been Unhealthy for too long. A world
+// with lost ranks is not evicted while its program still reports steps.
 func (s *State) evictionDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
-	if rec.Condition.Status != musterv1.Status_STATUS_UNHEALTHY || !rec.Condition.WasLive {
+	if rec.Condition.Status != musterv1.Status_STATUS_UNHEALTHY || !hasStarted(rec.Condition) {
 		return 0, false
 	}
 	at := afterImageWait(rec, rec.Condition.SinceNs) + rec.Timeouts.EvictionNs

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/slurm"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -86,6 +87,9 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 	j.absent = max(j.hosts()-len(present), 0)
 	switch {
 	case why.GetWorld().GetFirstCause() != nil && condition.GetStatus() == musterv1.Status_STATUS_UNHEALTHY:
+		if j.spec.GetTimeouts().GetEvictionNs() == fsm.Never {
+			return condition.GetReason(), nil
+		}
 		return fmt.Sprintf("%s; if this continues, all ranks will be stopped (--eviction)", condition.GetReason()), nil
 	case len(present) < j.leastHosts():
 		return fmt.Sprintf("waiting for %d of %d nodes: %seach must run this command with --world %s%s%s",

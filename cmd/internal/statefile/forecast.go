@@ -279,8 +279,10 @@ func afterLoss(saved *World) (e Effect, endsAll bool) {
 
 // lacksRanks describes a world whose missing ranks no policy starts again.
 func lacksRanks(saved *World) string {
+	condition := saved.GetCondition()
+	hasStarted := condition.GetWasLive() || condition.GetDetail().GetCode() == musterv1.Detail_CODE_ALL_STARTED
 	switch eviction := saved.GetTimeouts().GetEvictionNs(); {
-	case !saved.GetCondition().GetWasLive():
+	case !hasStarted:
 		return "it will lack ranks, and fail at its start timeout"
 	case eviction == fsm.Never:
 		return "it will be shown as Unhealthy"

@@ -204,6 +204,9 @@ const (
 	Detail_CODE_STALLED Detail_Code = 659
 	// A cause: the world was requeued on request, before it reached its time limit.
 	Detail_CODE_FRESH_TIME Detail_Code = 660
+	// A condition: all ranks of an Unhealthy world have started, but it was not Live, since one of
+	// them failed first. Its eviction timeout applies, and not its start timeout.
+	Detail_CODE_ALL_STARTED Detail_Code = 760
 )
 
 // Enum value maps for Detail_Code.
@@ -221,6 +224,7 @@ var (
 		658: "CODE_PAUSES",
 		659: "CODE_STALLED",
 		660: "CODE_FRESH_TIME",
+		760: "CODE_ALL_STARTED",
 	}
 	Detail_Code_value = map[string]int32{
 		"CODE_UNSPECIFIED":         0,
@@ -235,6 +239,7 @@ var (
 		"CODE_PAUSES":              658,
 		"CODE_STALLED":             659,
 		"CODE_FRESH_TIME":          660,
+		"CODE_ALL_STARTED":         760,
 	}
 )
 
@@ -508,10 +513,10 @@ const file_muster_v1_reason_proto_rawDesc = "" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12-\n" +
 	"\x06leader\x18\x05 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12\x14\n" +
 	"\x05final\x18\x06 \x01(\bR\x05final\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xef\x02\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\x86\x03\n" +
 	"\x06Detail\x12*\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x16.muster.v1.Detail.CodeR\x04code\x12\x12\n" +
-	"\x04args\x18\x02 \x03(\tR\x04args\"\xa4\x02\n" +
+	"\x04args\x18\x02 \x03(\tR\x04args\"\xbb\x02\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x10CODE_NO_SUCH_JOB\x10\x8a\x05\x12\x16\n" +
@@ -524,7 +529,8 @@ const file_muster_v1_reason_proto_rawDesc = "" +
 	"\x0fCODE_NOT_NEEDED\x10\x91\x05\x12\x10\n" +
 	"\vCODE_PAUSES\x10\x92\x05\x12\x11\n" +
 	"\fCODE_STALLED\x10\x93\x05\x12\x14\n" +
-	"\x0fCODE_FRESH_TIME\x10\x94\x05\"m\n" +
+	"\x0fCODE_FRESH_TIME\x10\x94\x05\x12\x15\n" +
+	"\x10CODE_ALL_STARTED\x10\xf8\x05\"m\n" +
 	"\n" +
 	"LeaderHint\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
