@@ -24,7 +24,8 @@ import (
 //
 // A role cannot be scaled if it is complete, while its job restarts, or to 0 or below min_replicas.
 // An array that has ended while it awaited dependencies is retried as by again. And again keeps the
-// size of the last scale, and is refused if a dependency has ended in the wrong way.
+// size of the last scale, and is refused if a dependency has ended in the wrong way. A job with one
+// world also keeps the changes to that world (rules_job_update.go).
 //
 // For example, a role that shrinks from 4 to 2 stops the replicas 2 and 3, which is no loss. An
 // array that goes from 4 to 2 tasks at once stops none.

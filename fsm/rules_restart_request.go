@@ -357,6 +357,9 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 	if out := checkStandby(exec, w.rec.Spec.GetRestart()); out != nil {
 		return nil, out
 	}
+	if out := s.keepProgramInJob(w, exec); out != nil {
+		return nil, out
+	}
 
 	// After these changes other hosts suit the world, so its next attempt counts them anew.
 	if exec.Script != have.Script {

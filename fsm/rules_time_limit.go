@@ -222,7 +222,7 @@ func checkTimeLimit(field string, limit int64, warning *musterv1.TimeWarning) *m
 // changeTimeLimit stores a new limit of w, which has run for the time used. A limit of 0 also
 // removes the warning and the requeues from the spec.
 func (s *State) changeTimeLimit(w *world, limit, used int64) {
-	s.noteChoice(w, func(chosen *musterv1.WorldRecord_Submitted) {
+	choose := func(chosen *musterv1.WorldRecord_Submitted) {
 		if s.checkTeamTime("", w.rec.Team, w.rec.Spec, limit) != nil {
 			return // The rest of a grant is no choice.
 		}
@@ -233,7 +233,9 @@ func (s *State) changeTimeLimit(w *world, limit, used int64) {
 		if limit == 0 {
 			chosen.RequeueAtLimit = 0
 		}
-	})
+	}
+	s.noteChoice(w, choose)
+	s.keepTimeLimitInJob(w, choose)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Spec.TimeLimitNs = limit
 		if limit == 0 {

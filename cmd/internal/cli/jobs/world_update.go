@@ -63,9 +63,10 @@ Changing --priority does not restart any ranks either. For an array or a job wit
 applies to all current and future worlds. Only an administrator may raise a priority above 0.
 
 WORLD may also be a job name or job number. For an array or a job with roles, changes other than the
-priority apply only to the worlds that currently exist. You can change the program only if the job has a
-single role. A change that restarts ranks is rejected while some tasks or replicas do not have a world
-yet, because they would still run with the original settings.`,
+priority apply only to the worlds that currently exist, and 'muster again' does not repeat them, unless
+the job has a single world. You can change the program only if the job has a single role. A change that
+restarts ranks is rejected while some tasks or replicas do not have a world yet, because they would
+still run with the original settings.`,
 		Example: "  muster world update sweep -- sleep 2000\n  muster world update sweep --env LR=0.01\n  muster world update sweep --time 8h",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -166,6 +167,9 @@ func (f *worldUpdateFlags) updateJob(
 	}
 	if future > 0 {
 		parse.Warn(cmd.ErrOrStderr(), render.Plural(future, "later world")+" will still get the original time limit")
+	}
+	if req != nil {
+		parse.Warn(cmd.ErrOrStderr(), "only the current worlds are updated; 'muster again' runs the job as it was submitted")
 	}
 	return forEachWorld(c, cmd, job, lookup.LivingWorlds(job), func(ctx context.Context, world string) (err error) {
 		var done updated
