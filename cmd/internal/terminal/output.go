@@ -28,6 +28,7 @@ type Output struct {
 	stdin    *os.File               // for rank 0; nil = none
 	tty      bool                   // rank 0 gets a terminal
 	shared   bool                   // the cluster gets the end of the output
+	secrets  []string               // replaced with *** wherever the output goes
 
 	mu      sync.Mutex
 	readers map[uint32]*rankOutput
@@ -45,6 +46,7 @@ type OutputConfig struct {
 	LogDir         string   // keeps the output too; empty = nowhere
 	LogBytes       int64    // at which a log is rotated; 0 = never
 	Shared         bool     // the cluster gets the end of the output
+	Secrets        []string // replaced with *** wherever the output goes; see keeper.SecretLines
 }
 
 // NewOutput returns the output of one job.
@@ -57,6 +59,7 @@ func NewOutput(cfg OutputConfig) *Output {
 		console: NewConsole(cfg.Stdout, cfg.Stderr, cfg.Ranks, tag),
 		quiet:   func(rank uint32) bool { return cfg.TTY || slices.Contains(cfg.Quiet, rank) },
 		logDir:  cfg.LogDir, logBytes: cfg.LogBytes, stdin: cfg.Stdin, tty: cfg.TTY, shared: cfg.Shared,
+		secrets: cfg.Secrets,
 		readers: map[uint32]*rankOutput{},
 	}
 }
@@ -144,7 +147,11 @@ func (o *Output) openTerminal(_ uint32, r *rankOutput, sinks []io.Writer) (*keep
 	stdin, typed := o.stdin, o.typed
 	o.mu.Unlock()
 	r.reading.Add(1)
-	files, err := openTerminal(stdin, typed, io.MultiWriter(append(sinks, &r.out, o.console.raw())...), r.reading.Done)
+	out := o.redactorFor(append(sinks, &r.out, o.console.raw()))
+	files, err := openTerminal(stdin, typed, out, func() {
+		out.Flush()
+		r.reading.Done()
+	})
 	if err != nil {
 		r.reading.Done()
 	}
@@ -184,8 +191,16 @@ func (o *Output) copy(rank uint32, r *rankOutput, from *os.File, to *screen, sin
 	r.reading.Go(func() {
 		defer from.Close()
 		defer s.Close()
-		_, _ = io.CopyBuffer(io.MultiWriter(sinks...), &batchReader{pipe: from}, make([]byte, pipeBytes))
+		out := o.redactorFor(sinks)
+		_, _ = io.CopyBuffer(out, &batchReader{pipe: from}, make([]byte, pipeBytes))
+		out.Flush()
 	})
+}
+
+// redactorFor returns the writer for one stream of a rank. Without secrets, it passes each write on
+// without reading or copying it.
+func (o *Output) redactorFor(sinks []io.Writer) *keeper.Redactor {
+	return keeper.NewRedactor(io.MultiWriter(sinks...), o.secrets)
 }
 
 // batchReader pauses briefly before a read while a program floods the pipe, so that data piles up.

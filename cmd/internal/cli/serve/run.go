@@ -16,6 +16,7 @@ import (
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/launch"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/slurm"
@@ -224,15 +225,16 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 			return host, err
 		},
 	}
-	// A permanent cluster gets the end of the output, unless the job has secrets: searching all output
-	// for them would be slow.
+	// A permanent cluster gets the end of the output, unless the job has secrets: redaction misses a
+	// secret that the program prints in another encoding.
 	sharesOutput := !ownCluster && len(spec.GetExec().GetSecrets()) == 0
+	secrets, _ := rankenv.SecretLines(spec.GetExec()) // This process has read all their values.
 	// PinImages resolves the image's digest, and may add a registry login to the secrets. That login
 	// does not count above, since it reaches neither the cluster nor the program.
 	if err := specflags.PinImages(cmd.Context(), c, nil, spec); err != nil {
 		return err
 	}
-	cfg.Output, err = f.output(cmd, sharesOutput)
+	cfg.Output, err = f.output(cmd, sharesOutput, secrets)
 	if err != nil {
 		return err
 	}
@@ -257,10 +259,10 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 }
 
 // output returns where the output of the ranks goes.
-func (f *runFlags) output(cmd *cobra.Command, sharesOutput bool) (_ *terminal.Output, err error) {
+func (f *runFlags) output(cmd *cobra.Command, sharesOutput bool, secrets []string) (_ *terminal.Output, err error) {
 	cfg := terminal.OutputConfig{
 		Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(), Ranks: f.perNode, Tag: f.tag && !f.noTag, TTY: f.tty,
-		LogDir: f.logDir, LogBytes: f.logBytes, Shared: sharesOutput,
+		LogDir: f.logDir, LogBytes: f.logBytes, Shared: sharesOutput, Secrets: secrets,
 	}
 	cfg.Stdin, _ = cmd.InOrStdin().(*os.File)
 	if f.quietRanks != "" {
