@@ -133,6 +133,16 @@ func ReadDurationOrNever(text string) (clean, warning string, err error) {
 	return ReadDuration(text)
 }
 
+// leastGrace is what a grace period of 0 stands for. Servers read 0 as the default, and accept no
+// shorter grace period for a world.
+const leastGrace = 100 * time.Millisecond
+
+// ReadGrace is ReadDuration for the time that ranks have to exit.
+func ReadGrace(text string) (clean, warning string, err error) {
+	d, err := Duration(text)
+	return cmp.Or(d, leastGrace).String(), "", err
+}
+
 // explained returns err if it is a specific error of Duration, and otherwise advice as an error.
 func explained(err error, advice string) error {
 	if err == nil || errors.Is(err, errNoDuration) {
@@ -162,6 +172,7 @@ func Backoff(text string) (first, longest time.Duration, err error) {
 type Timeout struct {
 	Ns         int64
 	AllowNever bool
+	IsGrace    bool // 0 is allowed, as by ReadGrace
 }
 
 func (t *Timeout) String() string {
@@ -179,6 +190,9 @@ func (t *Timeout) Set(text string) error {
 		return nil
 	}
 	duration, err := Duration(text)
+	if t.IsGrace {
+		duration = cmp.Or(duration, leastGrace)
+	}
 	if err != nil || duration <= 0 {
 		advice := "give a duration above 0, such as 3s"
 		if t.AllowNever {

@@ -18,6 +18,7 @@ var (
 	Bool            = kind((*pflag.FlagSet).BoolVarP, parser{read: parse.ReadBool})
 	Duration        = kind((*pflag.FlagSet).DurationVarP, parser{read: parse.ReadDuration})
 	DurationOrNever = kind((*pflag.FlagSet).DurationVarP, parser{read: parse.ReadDurationOrNever})
+	Grace           = kind((*pflag.FlagSet).DurationVarP, parser{read: parse.ReadGrace})
 	Size            = kind((*pflag.FlagSet).Int64VarP, parser{read: parse.ReadSize})
 	Int             = kind((*pflag.FlagSet).IntVarP, parser{read: parse.IntegerReader(math.MinInt, math.MaxInt)})
 	Int32           = kind((*pflag.FlagSet).Int32VarP, parser{read: parse.IntegerReader(math.MinInt32, math.MaxInt32)})

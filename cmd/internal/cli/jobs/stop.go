@@ -26,7 +26,7 @@ type stopFlags struct {
 }
 
 func (f *stopFlags) register(cmd *cobra.Command) {
-	flagdef.Duration(cmd, &f.procTimeout, "grace", 0, "time for each rank to exit before it is killed (default: the job's grace period)")
+	flagdef.Grace(cmd, &f.procTimeout, "grace", 0, "time for each rank to exit before it is killed (default: the job's grace period)")
 	flagdef.Text(cmd, &f.reason, "reason", "", "reason for stopping, which is shown to users")
 	flagdef.Bool(cmd, &f.wait, "wait", false, "wait until all ranks have ended; waits indefinitely unless you specify --timeout")
 }

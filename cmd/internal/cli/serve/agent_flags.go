@@ -36,7 +36,7 @@ func (f *agentFlags) register(cmd *cobra.Command, logLevel, graceUsage string) {
 		"host name or IP address, without a port, at which ranks on other machines reach this machine "+
 			"(default: the local address used to reach the servers)")
 	flagdef.TextOf(parse.ReadPorts)(cmd, &f.portRange, "port-range", defaultPorts, "port range from which rank 0's MASTER_PORT is chosen")
-	flagdef.Duration(cmd, &f.grace, "grace", 0, graceUsage)
+	flagdef.Grace(cmd, &f.grace, "grace", 0, graceUsage)
 	flagdef.Size(cmd, &f.logBytes, "log-bytes", defaultLogBytes, "size at which a rank's log is rotated; one rotated file is kept")
 	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", logLevel, logLevelUsage)
 	f.registerGPUs(cmd)

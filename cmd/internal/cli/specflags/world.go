@@ -75,6 +75,7 @@ func (f *World) Register(cmd *cobra.Command) {
 		"time that the job may stay unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
 	flagdef.Var(cmd, &f.delivery, "delivery-timeout",
 		"timeout for a message between ranks that use the Go SDK; must be at least --lease (default: the cluster's setting)")
+	f.procTimeout.IsGrace = true
 	flagdef.Var(cmd, &f.procTimeout, "grace", WorldGraceUsage, timeHelp.At(40))
 	flagdef.Bool(cmd, &f.replace, "replace", false, "replace an ended job of the same name with a new generation",
 		WholeJob)
