@@ -24,7 +24,7 @@ from ._job_set import JobSet
 from ._job_spec import job_request
 from ._logs import LogLine, Reader
 from ._owner import RankTransport
-from ._resources import Span, default_resources, duration_ns, limit_ns, since_ms
+from ._resources import DEFAULT_GRACE, Default, Span, default_resources, duration_ns, grace_ns, limit_ns, since_ms
 from ._settings import MoreSettings, Procs, SubmitSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, NUMBER_PROBE, Transport, pauses
 from ._upload import Progress, upload_directory
@@ -37,17 +37,7 @@ _After: TypeAlias = "str | JobHandle | Iterable[str | JobHandle]"
 _UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STATUS_COMPLETED}, "ended": ENDED}
 # Seconds that a watch stays with a server that is silent, or whose clock stands still.
 _STANDSTILL = 3.0
-
-
-class _Default(int):
-    """The default of a parameter, which differs from the same number given by a caller only in its type."""
-
-
-_MAX_RESTARTS = _Default(3)
-
-
-def _ns(time: Duration) -> int:
-    return round(seconds(time) * 1e9)
+_MAX_RESTARTS = Default(3)
 
 
 class Client:
@@ -120,7 +110,7 @@ class Client:
         self, world: str, command: Sequence[StrPath] = (), *, procs: Procs = 1, procs_per_host: int = 0, devices: int = 0,
         env: Mapping[str, StrPath] | None = None, secret_env: Mapping[str, StrPath] | Sequence[str] | None = None, cwd: StrPath = "",
         labels: Mapping[str, StrPath] | None = None, on: Mapping[str, str] | None = None, priority: int = 0,
-        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = _MAX_RESTARTS, grace: Span = 0,
+        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = _MAX_RESTARTS, grace: Span = DEFAULT_GRACE,
         replace: bool = False, spec: api.WorldSpec | None = None, **more: Unpack[MoreSettings],
     ) -> api.UpsertWorldResponse:
         """Create a world, or confirm that it exists as requested. Without a command or an image, its ranks join by themselves.
@@ -135,7 +125,7 @@ class Client:
         )
         if more.get("requeue") and restart == "never":  # that is the default here, and so no contradiction
             settings["restart"] = None
-            settings["max_restarts"] = None if isinstance(max_restarts, _Default) else max_restarts
+            settings["max_restarts"] = None if isinstance(max_restarts, Default) else max_restarts
         request = upsert_request(world, command, cast(WorldSettings, {**settings, **more}))
         pin_images(self, [request.spec])
         _names.add_submitter(self, request)
@@ -244,7 +234,7 @@ class Client:
 
     def cancel_jobs(
         self, *patterns: str, pending: bool = False, labels: Mapping[str, StrPath] | None = None, owner: str | None = None,
-        reason: str = "", grace: Span = 0,
+        reason: str = "", grace: Span = DEFAULT_GRACE,
     ) -> list[JobHandle]:
         """Cancel a selection of your own jobs, or of those of owner, and return them. The pattern "*" selects all.
 
@@ -428,12 +418,12 @@ class Client:
         """Return why a world or a rank has its status, and what happens next."""
         return _names.on_world(self, world, lambda name: self.call(api.ExplainRequest(world=name, rank=rank, one_rank=rank is not None)))
 
-    def stop(self, world: str | int, *, reason: str = "", grace: Duration = 0) -> api.StopResponse:
+    def stop(self, world: str | int, *, reason: str = "", grace: Span = DEFAULT_GRACE) -> api.StopResponse:
         """Begin to stop a world. wait(world, "ended") waits for the end."""
-        reason, grace_ns = text("reason", reason), _ns(grace)
+        reason, timeout_ns = text("reason", reason), grace_ns(grace)
 
         def of_world(name: str) -> api.StopResponse:
-            answer = self.call(api.StopRequest(worlds=[name], reason=reason, proc_timeout_ns=grace_ns))
+            answer = self.call(api.StopRequest(worlds=[name], reason=reason, proc_timeout_ns=timeout_ns))
             if answer.worlds[0].result == api.WorldStop.RESULT_UNKNOWN:
                 raise NotFound(f"cannot stop {name}: there is no such world", api.REASON_NOT_FOUND)
             return answer
@@ -518,7 +508,7 @@ class Client:
         return self._schedule(host, api.Scheduling.STATE_CORDONED, reason, gpus=gpus)
 
     def drain(
-        self, host: str, *, reason: str = "", grace: Duration = 0, by: Span | None = None, backfill: bool = False,
+        self, host: str, *, reason: str = "", grace: Span = DEFAULT_GRACE, by: Span | None = None, backfill: bool = False,
     ) -> api.ScheduleHostResponse:
         """Cordon a host, and stop or move the ranks that run there. With by, such as "4h", they have that long to finish or save.
 
@@ -536,8 +526,8 @@ class Client:
         return self._schedule(host, api.Scheduling.STATE_UNSPECIFIED, gpus=gpus)
 
     def _schedule(
-        self, host: str, state: int, reason: str = "", grace: Duration = 0, *, gpus: Sequence[int | str] | None = None, by_ns: int = 0,
-        backfill: bool = False,
+        self, host: str, state: int, reason: str = "", grace: Span = DEFAULT_GRACE, *, gpus: Sequence[int | str] | None = None,
+        by_ns: int = 0, backfill: bool = False,
     ) -> api.ScheduleHostResponse:
         if isinstance(gpus, (str, bytes, int)):
             raise TypeError("cannot change the host: gpus is a single value; give a list, such as [3]")
@@ -545,7 +535,7 @@ class Client:
         if gpus is not None and not names:
             raise ValueError("cannot change the host: gpus is empty; name a GPU, or give None for the whole host")
         request = api.ScheduleHostRequest(
-            host=host, state=state, reason=reason, proc_timeout_ns=_ns(grace), gpus=names, by_ns=by_ns, backfill=backfill,
+            host=host, state=state, reason=reason, proc_timeout_ns=grace_ns(grace), gpus=names, by_ns=by_ns, backfill=backfill,
         )
         return self.call(request)
 

@@ -13,7 +13,7 @@ from ._errors import Refused
 from ._image import fresh_logins
 from ._input import text
 from ._logs import LogLine
-from ._resources import Span, duration_ns
+from ._resources import DEFAULT_GRACE, Span, grace_ns
 
 ENDED = {api.STATUS_COMPLETED, api.STATUS_FAILED, api.STATUS_STOPPED}
 _Self = TypeVar("_Self", bound="JobHandle")
@@ -47,18 +47,18 @@ class JobHandle(ABC):
         """Return the job's line of `muster jobs`, also from the history. For a task, it is that of the array."""
         return self._find().job
 
-    def cancel(self, *, reason: str = "", grace: Span = 0) -> bool:
+    def cancel(self, *, reason: str = "", grace: Span = DEFAULT_GRACE) -> bool:
         """Begin to stop it, or take it out of the queue. Return False if it has ended before."""
-        reason, grace_ns, found = text("reason", reason or "canceled"), duration_ns("grace", grace), self._find()
+        reason, timeout_ns, found = text("reason", reason or "canceled"), grace_ns(grace), self._find()
         if outcome(found) is not None:
             return False
         is_world = found.job.kind == api.JobSummary.KIND_WORLD
         if not is_world and not found.HasField("part"):
-            stop = api.ChangeJobRequest.Stop(reason=reason, proc_timeout_ns=grace_ns)
+            stop = api.ChangeJobRequest.Stop(reason=reason, proc_timeout_ns=timeout_ns)
             self._client.call(api.ChangeJobRequest(job=self.name, generation=self.generation, stop=stop))
             return True
         generation = self.generation if is_world else 0  # a task may get its world at any moment
-        answer = self._client.call(api.StopRequest(worlds=[self.name], generation=generation, reason=reason, proc_timeout_ns=grace_ns))
+        answer = self._client.call(api.StopRequest(worlds=[self.name], generation=generation, reason=reason, proc_timeout_ns=timeout_ns))
         is_canceled = answer.worlds[0].result in (api.WorldStop.RESULT_STOPPING, api.WorldStop.RESULT_ENDED)
         if not is_canceled and outcome(self._find()) is None:
             raise Refused(f"cannot cancel {self.name}: it is not running; cancel job {found.job.job}", api.REASON_CONTRADICTS)

@@ -15,7 +15,7 @@ from ._errors import NotFound, Timeout
 from ._handle import ENDED, JobHandle
 from ._input import text
 from ._logs import LogLine, Reader, read_patiently
-from ._resources import Span, duration_ns
+from ._resources import DEFAULT_GRACE, Span, duration_ns, grace_ns
 from ._transport import pauses
 
 _EXIT_OF_FAULT = {api.Cause.FAULT_HOST: 93, api.Cause.FAULT_REGISTRY: 93, api.Cause.FAULT_TIME_LIMIT: 124}
@@ -92,10 +92,10 @@ class Job(JobHandle):
         request.within_ns = duration_ns("last", last)
         return self._client.call(request)
 
-    def stop(self, *, reason: str = "", grace: Span = 0) -> api.StopResponse:
+    def stop(self, *, reason: str = "", grace: Span = DEFAULT_GRACE) -> api.StopResponse:
         """Begin to stop the job, unless it has ended. wait() waits for the end."""
         request = api.StopRequest(worlds=[self.name], generation=self.generation, reason=text("reason", reason))
-        request.proc_timeout_ns = duration_ns("grace", grace)
+        request.proc_timeout_ns = grace_ns(grace)
         return self._client.call(request)
 
     def _view(self, read: Callable[[api.ViewRequest], api.ViewResponse]) -> api.WorldView:

@@ -15,7 +15,7 @@ from ._input import text
 from ._job import deadline_of, exit_code, max_size, report, write
 from ._job_logs import JobReader
 from ._logs import LogLine, read_patiently
-from ._resources import Span, duration_ns
+from ._resources import DEFAULT_GRACE, Span, grace_ns
 from ._transport import pauses
 
 
@@ -67,9 +67,9 @@ class JobSet(JobHandle):
         """Return the output of all worlds, as Client.logs does for one. follow includes those that start later."""
         return JobReader(self, follow, on_note).lines(lines)
 
-    def stop(self, *, reason: str = "", grace: Span = 0) -> api.ChangeJobResponse:
+    def stop(self, *, reason: str = "", grace: Span = DEFAULT_GRACE) -> api.ChangeJobResponse:
         """Begin to stop all worlds, and start no others. wait() waits for the end."""
-        stop = api.ChangeJobRequest.Stop(reason=text("reason", reason), proc_timeout_ns=duration_ns("grace", grace))
+        stop = api.ChangeJobRequest.Stop(reason=text("reason", reason), proc_timeout_ns=grace_ns(grace))
         return self._change(api.ChangeJobRequest(stop=stop))
 
     def scale(self, replicas: int, *, role: str = "") -> api.ChangeJobResponse:

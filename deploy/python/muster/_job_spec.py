@@ -12,7 +12,7 @@ from ._environment import export_items, exported
 from ._image import image_stem, mount_items
 from ._input import StrPath, text
 from ._script import move_script_to_job
-from ._settings import SubmitSettings, to_words
+from ._settings import SubmitSettings, from_text, to_words
 from ._shell import shell_command
 from ._submit import PRIVATE_NAME, name_of, place_number, submit_request, to_count
 from ._ulimits import add_ulimits
@@ -124,7 +124,7 @@ def _keys(subject: str, given: Mapping[Any, Any]) -> dict[str, Any]:
         if keyword in values:
             raise ValueError(f"cannot use {keyword}: it is given twice; remove one spelling")
         values[keyword] = _pairs(keyword, value) if keyword in _PAIRS and value is not None else value
-    return values
+    return from_text(values)
 
 
 def _pairs(keyword: str, given: Any) -> dict[str, StrPath]:

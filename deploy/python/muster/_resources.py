@@ -6,6 +6,7 @@ import math
 import re
 import signal
 import time
+import warnings
 from datetime import date, datetime, timezone
 from fractions import Fraction
 from typing import TypeAlias
@@ -57,6 +58,24 @@ def duration_ns(field: str, span: Span) -> int:
     if not 0 <= ns < 1 << 63:
         raise ValueError(f"cannot use {field}: {span} is out of range; give a duration from 0 to 292 years")
     return round(ns)
+
+
+class Default(int):
+    """The default of a parameter, which differs from the same number given by a caller only in its type."""
+
+
+DEFAULT_GRACE = Default(0)
+_LEAST_GRACE_NS = _SECOND // 10  # servers read 0 as the default, and accept no shorter grace period for a world
+
+
+def grace_ns(grace: Span | None) -> int:
+    """Return a grace period, and 0 for the default. Programs rely on the number 0 to mean the default."""
+    if grace is None or grace is DEFAULT_GRACE:
+        return 0
+    if not grace:
+        warnings.warn("grace=0 means the default grace period; omit it, or give '0s' to kill at once", RuntimeWarning, stacklevel=3)
+        return 0
+    return duration_ns("grace", grace) or _LEAST_GRACE_NS
 
 
 def is_never(span: Span | None) -> bool:

@@ -10,16 +10,17 @@ import math
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Literal, TypeAlias, TypedDict, TypeVar
+from typing import Literal, TypeAlias, TypedDict, TypeVar, cast
 
 from . import api
 from ._hosts import host_names
 from ._image import Mounts, to_image
-from ._input import StrPath, text
+from ._input import StrPath, is_true, text
 from ._mail import to_mail
-from ._resources import Span, Warn, duration_ns, is_never, limit_ns, resources, signal_number, warning
+from ._resources import Span, Warn, duration_ns, grace_ns, is_never, limit_ns, resources, signal_number, warning
 
 _T = TypeVar("_T")
+_S = TypeVar("_S", bound=Mapping[str, object])
 Procs: TypeAlias = "int | tuple[int, int] | str"
 
 
@@ -81,6 +82,8 @@ class WorldSettings(MoreSettings, total=False):
     Each takes the text of its flag, or the plain value of Python:
 
         durations          seconds, a timedelta, "12h" or "1-12:00:00"; eviction="never"
+        grace              "0s" kills at once, whereas the number 0 means the default
+        numbers, switches  5 or "5"; True or "true"
         memory, cpus       bytes or "64G"; 0.5 or "500m"
         signals            signal.SIGUSR1 or "USR1"; warn=(signal.SIGUSR1, 300) or "USR1@5m"
         procs              16, or for an elastic size (16, 64) or "16:64"
@@ -125,6 +128,14 @@ _OF_STARTUP = "mpi", "mpirun", "jax", "no_torchrun", "standby", "watch_collectiv
 _OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", *_OF_STARTUP
 _OF_PROGRAM = "hang_after", "replace_after", "finish_within"
 _OF_RESTART = "max_restarts", "restart_window", "backoff", "give_up_on"
+_NUMBERS = (
+    "gpus", "devices", "max_processes", "procs_per_host", "priority", "master_port", "max_restarts", "requeue_at_limit",
+    "replicas", "min_replicas", "at_once", "max_failed",
+)  # fmt: skip
+_SWITCHES = (
+    *_OF_STARTUP, "open", "distinct_hosts", "whole_hosts", "requeue", "preemptible", "private", "replace", "store_script",
+    "after_namesakes",
+)  # fmt: skip
 _NEVER = _AUTO = -1
 _MAX_EXIT_CODE = 255
 
@@ -132,6 +143,7 @@ _MAX_EXIT_CODE = 255
 def upsert_request(world: str, command: Sequence[StrPath], settings: WorldSettings) -> api.UpsertWorldRequest:
     """Return the request that `muster world create` sends. The cluster checks its own limits."""
     _check_keywords(settings)
+    settings = from_text(settings)
     program, restart = _program(command, settings), _restart(settings)
     spec = api.WorldSpec(
         world=text("world", world),
@@ -174,6 +186,29 @@ def upsert_request(world: str, command: Sequence[StrPath], settings: WorldSettin
     if not spec.HasField("restart") and settings.get("on_hang") == "restart":
         raise ValueError("cannot use on_hang: 'restart' needs restart='all' or restart='rank'")
     return api.UpsertWorldRequest(spec=spec, labels=to_labels(settings.get("labels")), replace_ended=settings.get("replace"))
+
+
+def from_text(settings: _S) -> _S:
+    """Return a copy of some keywords, in which numbers and switches are no longer text."""
+    plain = dict(settings)
+    for keyword, value in settings.items():
+        if isinstance(value, str) and value and keyword in _NUMBERS:
+            plain[keyword] = _number(keyword, value)
+        elif isinstance(value, str) and value and keyword in _SWITCHES:
+            plain[keyword] = _switch(keyword, value)
+    return cast(_S, plain)
+
+
+def _number(keyword: str, given: str) -> int:
+    if not re.fullmatch(r"[+-]?[0-9]{1,20}", given.strip()):
+        raise ValueError(f"cannot use {keyword}: {given!r:.80} is not a whole number; give one such as 3")
+    return int(given)
+
+
+def _switch(keyword: str, given: str) -> bool:
+    if not is_true(given) and given.strip().lower() not in ("0", "false", "f", "no", "n", "off"):
+        raise ValueError(f"cannot use {keyword}: {given!r:.80} is neither true nor false; give True or False")
+    return is_true(given)
 
 
 def to_labels(labels: Mapping[str, StrPath] | None, field: str = "labels") -> list[api.Label]:
@@ -383,6 +418,6 @@ def _timeouts(settings: WorldSettings) -> api.Timeouts | None:
         start_ns=_positive_ns("start_timeout", settings.get("start_timeout")),
         eviction_ns=_NEVER if never_evicts else _positive_ns("eviction", settings.get("eviction")),
         delivery_ns=_positive_ns("delivery_timeout", settings.get("delivery_timeout")),
-        proc_timeout_ns=duration_ns("grace", settings.get("grace") or 0),
+        proc_timeout_ns=grace_ns(settings.get("grace")),
     )
     return None if timeouts == api.Timeouts() else timeouts

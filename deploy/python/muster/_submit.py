@@ -17,7 +17,7 @@ from ._input import StrPath, join_path, local_path, text, working_directory
 from ._job import Job, report
 from ._job_set import JobSet
 from ._script import add_script
-from ._settings import SubmitSettings, to_words, upsert_request
+from ._settings import SubmitSettings, from_text, to_words, upsert_request
 from ._ulimits import add_ulimits
 
 _SUBMIT_DIR = "MUSTER_SUBMIT_DIR"
@@ -34,7 +34,7 @@ def submit_request(
     command: Sequence[StrPath], name: str | None, upload: StrPath | None, export: str | Iterable[str] | None, settings: SubmitSettings
 ) -> api.UpsertWorldRequest:
     """Return the request that `muster submit` sends, but without the upload and the digest of the image."""
-    words = to_words(command)
+    words, settings = to_words(command), from_text(settings)
     image = settings.get("image")
     has_program = bool(words[0]) if words else image is not None
     if not has_program:
@@ -45,7 +45,6 @@ def submit_request(
         raise ValueError("cannot use replace: it needs a name, because an unnamed world gets a new name each time")
     if settings.get("open"):
         raise ValueError("cannot use open: it cannot be combined with a program; give procs or shape")
-    settings = settings.copy()
     log_file, requeues = settings.pop("log_file", None), settings.pop("requeue_at_limit", None)
     if log_file == "":
         raise ValueError("cannot use log_file: it is empty; give a file, such as 'logs/%x-%r.out'")

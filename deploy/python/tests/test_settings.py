@@ -72,6 +72,8 @@ TEXTS = [
     dict(shape="2x3", cpus="1500m", memory="1.5GB", time="1-12", stop_signal="sigint", needs="b,a,b", eviction="never"),
     dict(shape="4", restart="all", backoff="2 min", give_up_on="7,3-5", restart_window="unlimited", hang_after="auto, save = 1h30m"),
     dict(shape="4", restart="rank", backoff="1-00:10", time="none", lease="01:00:00", grace="1.5 Hours", replace_after="0"),
+    dict(procs="4", procs_per_host="2", gpus="0", max_processes="500", priority="-3", restart="all", max_restarts="5", grace="0s"),
+    dict(procs="1", devices="1", master_port="2000", jax="false", mpi="false", preemptible="true", replace="no"),
 ]
 
 
@@ -133,6 +135,12 @@ class Settings(unittest.TestCase):
         server.client().create_world("w", max_restarts=7)  # the first release ignores it without restart
         self.assertEqual(api.WorldSpec(world="w", shape=api.Shape(dims=[1])), server.upserts.pop().spec)
 
+    def test_number_0_is_the_default_grace(self) -> None:
+        server = Server(self)
+        with self.assertWarnsRegex(RuntimeWarning, "give '0s' to kill at once"):
+            server.client().create_world("w", ["a"], grace=0)
+        self.assertFalse(server.upserts.pop().spec.HasField("timeouts"))
+
     def test_bad_input(self) -> None:
         server = Server(self)
         client = server.client()
@@ -147,6 +155,8 @@ class Settings(unittest.TestCase):
             "on_hang": ["report"],
             "lease": [0, -1, math.nan, math.inf, "3", "5M", "never"],
             "cpus": ["many"],
+            "gpus": ["many", "1.5"],
+            "jax": ["maybe"],
             "hosts": ["", [], "n[1-1000000000]", "n[1-40][1-40]", "n[1-1024],m", "n[3-1]", "n[1-"],
             "secret_env": [["NOT_SET=a value"]],
         }.items():
