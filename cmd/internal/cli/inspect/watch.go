@@ -53,7 +53,7 @@ command fails, 'muster watch' reports the failure and continues.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(c, cmd, args) },
 	}
 	flagdef.TextOf(parse.ReadNumberOrWord)(cmd, &f.from, "from", "now",
-		"number of the event after which to start, or now")
+		"number of the event after which to start, 1 for the first event, or now")
 	flagdef.Names(cmd, &f.kinds, "kind", nil,
 		"kind of events to print, such as world-status; may be repeated (default: all)")
 	flagdef.Bool(cmd, &f.access, "access", false,
