@@ -105,6 +105,9 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 			return out
 		}
 	}
+	if out := s.keepLabelsInJob(w, labels); out != nil {
+		return out
+	}
 
 	// Store the spec and the labels.
 	s.giveToCallersTeam(w)

@@ -276,7 +276,7 @@ func nameFirstRank(recs []*record) string {
 func (s *State) explainWaiting(r *musterv1.ExplainResponse, w *world) {
 	s.explainWhyNotStarted(r, w)
 	c := w.rec.Condition
-	if c.Status == musterv1.Status_STATUS_UNHEALTHY && c.WasLive && w.rec.Timeouts.EvictionNs == Never {
+	if c.Status == musterv1.Status_STATUS_UNHEALTHY && hasStarted(c) && w.rec.Timeouts.EvictionNs == Never {
 		addNote(r, "its eviction timeout is off: it stays unhealthy until its members recover or an operator stops it")
 	}
 }

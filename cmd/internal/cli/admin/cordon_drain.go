@@ -67,7 +67,7 @@ restarts on other hosts as soon as they have capacity. This restart does not cou
 The command waits until nothing is running on the host. It waits indefinitely unless you specify
 --timeout.`
 		cmd.Example += ` --grace 5m --reason "new disk"`
-		flagdef.Duration(cmd, &f.grace, "grace", 0,
+		flagdef.Grace(cmd, &f.grace, "grace", 0,
 			"time that each rank has to exit before it is killed (default: the job's grace period)")
 		flagdef.Bool(cmd, &f.noWait, "no-wait", false, "return without waiting for the ranks to exit")
 	}
@@ -101,7 +101,7 @@ type scheduled struct {
 // begun all of them.
 func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, list string) error {
 	if f.grace < 0 {
-		return parse.Usagef("--grace %v: give a duration above 0", f.grace)
+		return parse.Usagef("--grace %v: give a duration of 0 or more", f.grace)
 	}
 	if cmd.Flags().Changed("gpu") && len(f.request.Gpus) == 0 {
 		return parse.Usagef("--gpu is empty: name a GPU, or omit the flag for the whole host")
