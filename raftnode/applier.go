@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode/internal/received"
 	"muster/raftnode/storage"
 )
 
@@ -187,7 +188,7 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("decode the snapshot at index %d: %w", index, err)
 	}
-	storage.SnapshotLoaded(r)
+	received.MarkLoaded(r)
 	a.snapshotTurn <- struct{}{}
 	defer func() { <-a.snapshotTurn }()
 	a.restores.Add(1)

@@ -118,7 +118,7 @@ var diskMutants = []mutant{
 		"peers/snapshots.go": {"errors.Is(err, raft.ErrLogNotFound)", "err != nil"},
 	}},
 	{"a snapshot counts although it was not loaded", "", "TestSnapshot_CountsOnlyWhenItIsLoaded", edits{
-		"storage/received.go": {"s.snapshots.expected.Store(index)", ""},
+		"storage/received.go": {"s.expected.Store(index)", ""},
 	}},
 	{"a node that waits for a repair never looks again", "progress", "TestRepair_EndsWhenTheFilesAreIntactAgain", edits{
 		"repair.go": withFalse("!isGranted && began.After(nextCheck)"),

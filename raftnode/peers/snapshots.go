@@ -6,6 +6,8 @@ import (
 	"io"
 
 	"github.com/hashicorp/raft"
+
+	"muster/raftnode/internal/received"
 )
 
 // Raft installs every snapshot of its leader, and then deletes its whole log. But a snapshot may
@@ -40,7 +42,8 @@ func (t *Transport) deliverSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest
 		return
 	}
 	var installed raft.RPCResponse
-	t.network.cfg.Storage.Receive(q.LastLogIndex, func() { installed = t.callRaft(rpc) })
+	_, _, snapshots := t.network.cfg.Storage.Raft()
+	snapshots.(received.Store).Receive(q.LastLogIndex, func() { installed = t.callRaft(rpc) })
 	rpc.Respond(installed.Response, installed.Error)
 }
 

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/raft"
+
+	"muster/raftnode/internal/received"
 )
 
 // Raft stores a leader's snapshot, and then reads it back to load it. If that fails, it goes on
@@ -16,20 +18,24 @@ import (
 // So a running node lists a received snapshot only when it is loaded, and otherwise removes it.
 // After a crash between the two, the next start loads it.
 
-// Receive calls install, in which Raft stores and loads a leader's snapshot up to an index.
-func (s *Store) Receive(index uint64, install func()) {
-	if isNodeRunning := s.findings.applied != nil; isNodeRunning {
-		s.snapshots.expected.Store(index)
-		defer s.snapshots.expected.Store(0)
+var (
+	_ received.Store  = (*snapshotStore)(nil)
+	_ received.Reader = (*snapshotReader)(nil)
+)
+
+func (s *snapshotStore) Receive(index uint64, install func()) {
+	isNodeRunning := s.files != nil && s.files.findings.applied != nil
+	if isNodeRunning {
+		s.expected.Store(index)
+		defer s.expected.Store(0)
 	}
 	install()
 }
 
-// SnapshotLoaded reports that the state machine takes the state of a snapshot that Raft has opened.
-func SnapshotLoaded(r io.ReadCloser) {
-	if received, ok := unwrapSnapshot(r).ReadCloser.(*receivedReader); ok {
-		received.isLoaded = true
-		received.store.add(received.meta)
+func (r *snapshotReader) MarkLoaded() {
+	if unlisted, ok := r.ReadCloser.(*receivedReader); ok {
+		unlisted.isLoaded = true
+		unlisted.store.add(unlisted.meta)
 	}
 }
 
@@ -51,8 +57,8 @@ func (s *snapshotStore) openReceived(meta raft.SnapshotMeta) (*raft.SnapshotMeta
 	if err != nil {
 		return nil, nil, errors.Join(note(s.explainFailedOpen(meta, err)), s.discard(meta.ID))
 	}
-	received := &receivedReader{ReadCloser: &notingReader{ReadCloser: r, note: note}, store: s, meta: meta}
-	return &meta, &snapshotReader{received, meta}, nil
+	unlisted := &receivedReader{ReadCloser: &notingReader{ReadCloser: r, note: note}, store: s, meta: meta}
+	return &meta, &snapshotReader{unlisted, meta}, nil
 }
 
 func (r *receivedReader) Close() error {

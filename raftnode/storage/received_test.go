@@ -8,18 +8,20 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"muster/raftnode/internal/received"
 )
 
 // receive does what Raft does with a leader's snapshot. It calls stored before it reads it back.
 func receive(t *testing.T, s *Store, index uint64, stored func(id string)) (err error) {
-	s.Receive(index, func() {
+	s.snapshots.Receive(index, func() {
 		sink, createErr := s.snapshots.Create(1, index, 1, raft.Configuration{}, 1, nil)
 		require.NoError(t, createErr)
 		require.NoError(t, sink.Close())
 		stored(sink.ID())
 		var state io.ReadCloser
 		if _, state, err = s.snapshots.Open(sink.ID()); err == nil {
-			SnapshotLoaded(state)
+			received.MarkLoaded(state)
 			err = state.Close()
 		}
 	})

@@ -206,9 +206,10 @@ var rules = []rule{
 	// These packages replicate any state machine, so they do not import fsm.
 	{packages: []string{"raftnode/raftnodetest"}, may: []string{"raftnode/storage", "proto/muster/v1", hashicorp, protobuf, "std"}},
 	{packages: []string{"raftnode/internal/diskhook"}, may: []string{hashicorp}},
-	{packages: []string{"raftnode/storage"}, may: []string{"raftnode/internal/diskhook", "proto/muster/v1", "proto/earlier", hashicorp, "go.etcd.io/bbolt/**", protobuf, unix, "std"}},
-	{packages: []string{"raftnode/peers"}, may: []string{"raftnode/storage", "proto/muster/v1", hraft, hclog, protobuf, "std"}},
-	{packages: []string{"raftnode"}, may: []string{"raftnode/peers", "raftnode/storage", "proto/muster/v1", hraft, hraft + "-autopilot", hclog, protobuf, "std"}},
+	{packages: []string{"raftnode/internal/received"}, may: []string{hraft, "std"}},
+	{packages: []string{"raftnode/storage"}, may: []string{"raftnode/internal/**", "proto/muster/v1", "proto/earlier", hashicorp, "go.etcd.io/bbolt/**", protobuf, unix, "std"}},
+	{packages: []string{"raftnode/peers"}, may: []string{"raftnode/internal/received", "raftnode/storage", "proto/muster/v1", hraft, hclog, protobuf, "std"}},
+	{packages: []string{"raftnode"}, may: []string{"raftnode/internal/received", "raftnode/peers", "raftnode/storage", "proto/muster/v1", hraft, hraft + "-autopilot", hclog, protobuf, "std"}},
 
 	// A plan is a function of the pool and the time.
 	{
