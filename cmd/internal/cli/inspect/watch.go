@@ -88,7 +88,7 @@ func (f *watchFlags) run(c *base.Globals, cmd *cobra.Command, worlds []string) (
 func (f *watchFlags) watch(
 	ctx context.Context, c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.WatchRequest,
 ) (err error) {
-	ctx, cancel := whileRead(ctx, cmd.OutOrStdout()) // The context ends if the output loses its reader.
+	ctx, cancel := base.WhileRead(ctx, cmd.OutOrStdout()) // The context ends if the output loses its reader.
 	defer cancel()
 	handle := func(a *musterv1.WatchResponse) error {
 		if f.command != "" {
