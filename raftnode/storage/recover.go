@@ -38,35 +38,44 @@ type Replayer interface {
 // Raft does not store the commit index, so Recover derives it from two facts. A snapshot contains
 // committed entries only, and each sealed entry carries the commit index that its leader knew. The
 // last entries before the node stopped may therefore be committed without being known to be.
-func Recover(dir string, state Replayer, uncommitted bool) (Recovery, error) {
+func Recover(dir string, state Replayer, uncommitted bool) (r Recovery, err error) {
+	warning, err := withStoppedLog(dir, func(log raft.LogStore) (err error) {
+		r, err = replay(dir, log, state, uncommitted)
+		return err
+	})
+	r.Warning = warning
+	return r, err
+}
+
+// withStoppedLog passes the log of a stopped node to use, and changes no file. It returns the
+// Warning of a Recovery.
+func withStoppedLog(dir string, use func(raft.LogStore) error) (warning string, err error) {
 	unlock, err := lockDir(dir, syscall.LOCK_SH)
 	if err != nil {
-		return Recovery{}, err
+		return "", err
 	}
 	defer unlock()
 	if err := checkExchange(dir); err != nil {
-		return Recovery{}, err
+		return "", err
 	}
 	inWAL, err := exists(filepath.Join(dir, walDir))
 	if err != nil {
-		return Recovery{}, err
-	}
-	recoverLog := recoverBolt
-	if inWAL {
-		recoverLog = recoverWAL
+		return "", err
 	}
 	id, _, identityErr := Describe(dir)
 	in, readErr := readDirectory(dir, id, "")
-	var r Recovery
-	if in.covered != nil {
-		r, err = replay(dir, in.keptLog(), state, uncommitted)
-	} else {
-		r, err = recoverLog(dir, state, uncommitted)
+	switch {
+	case in.covered != nil:
+		err = use(in.keptLog())
+	case inWAL:
+		err = withCopyOfWAL(dir, use)
+	default:
+		err = withReadOnlyBolt(dir, use)
 	}
-	if err == nil {
-		r.Warning = in.describeLoss(readErr, identityErr)
+	if err != nil {
+		return "", err
 	}
-	return r, err
+	return in.describeLoss(readErr, identityErr), nil
 }
 
 // describeLoss returns the Warning of a Recovery, which is the last resort and takes what is left.
@@ -87,39 +96,39 @@ func (in *inspection) describeLoss(readErr, identityErr error) string {
 	return in.torn()
 }
 
-func recoverBolt(dir string, state Replayer, uncommitted bool) (Recovery, error) {
+func withReadOnlyBolt(dir string, use func(raft.LogStore) error) error {
 	path := filepath.Join(dir, boltFile)
 	c, err := readBoltFile(path, nil)
 	if err = cmp.Or(checkUsed(dir), err); err != nil {
-		return Recovery{}, err
+		return err
 	}
 	if c.values == nil {
-		return Recovery{}, newDamage(path, errors.New("it is empty"))
+		return newDamage(path, errors.New("it is empty"))
 	}
 	bolt, err := openBoltDB(path, true)
 	if err != nil {
-		return Recovery{}, err
+		return err
 	}
 	defer bolt.Close()
-	return replay(dir, &checkedLog{Backend: bolt, dir: dir}, state, uncommitted)
+	return use(&checkedLog{Backend: bolt, dir: dir})
 }
 
-func recoverWAL(dir string, state Replayer, uncommitted bool) (_ Recovery, err error) {
+func withCopyOfWAL(dir string, use func(raft.LogStore) error) (err error) {
 	// Opening segments may repair them, so a copy is opened.
 	scratch, err := os.MkdirTemp("", "muster-recover-*")
 	if err != nil {
-		return Recovery{}, fmt.Errorf("copy the log: %w", err)
+		return fmt.Errorf("copy the log: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
 	if err := os.CopyFS(scratch, os.DirFS(filepath.Join(dir, walDir))); err != nil {
-		return Recovery{}, fmt.Errorf("copy the log: %w; set TMPDIR to use another disk", err)
+		return fmt.Errorf("copy the log: %w; set TMPDIR to use another disk", err)
 	}
 	segments, err := openWAL(scratch)
 	if err != nil {
-		return Recovery{}, err
+		return err
 	}
 	defer func() { err = errors.Join(err, segments.Close()) }()
-	return replay(dir, &checkedLog{Backend: segments, dir: dir}, state, uncommitted)
+	return use(&checkedLog{Backend: segments, dir: dir})
 }
 
 // replay is Recover with the log open.
