@@ -214,6 +214,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	case *musterv1.StartRequest, *musterv1.SetRequest, *musterv1.ReleaseAlarmRequest,
 		*musterv1.TransferLeaderRequest, *musterv1.RejoinNodeRequest, *musterv1.RemoveNodeRequest:
 		return r.permitIf(r.IsAdmin(), "change the cluster", roleOperator)
+	case *musterv1.RaftLogRequest: // the log names the jobs and callers of all teams
+		return r.permitIf(r.IsAdmin(), "read the Raft log", roleOperator)
 	case *musterv1.SaveStateRequest, *musterv1.RestoreStateRequest,
 		*musterv1.RestoreBegin, *musterv1.RestoreChunk, *musterv1.RestoreCommit:
 		return r.permitIf(r.IsAdmin(), "save or restore the state", roleOperator)

@@ -45,7 +45,7 @@ func (s *session) run() {
 	s.write("srv/train/train.sh", train)
 	s.write("srv/eval/eval.sh", eval)
 	for _, part := range []func(){
-		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.operateJobs, s.anyJob,
+		s.local, s.cluster, s.createWorlds, s.raftLog, s.startHosts, s.read, s.watch, s.restart, s.operateJobs, s.anyJob,
 		s.batchJobs, s.slurmQueries, s.closeHosts, s.stopWorld, s.saveAndRestore, s.teams, s.settings, s.alarms, s.console,
 		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem, s.members,
 	} {
@@ -412,6 +412,19 @@ func (s *session) transfer() {
 	s.runs("muster cluster transfer-leader n1")
 	s.command("cluster upgrade-check")
 	s.runs("muster cluster upgrade-check --timeout 1m")
+}
+
+// raftLog shows fixed indexes, terms and times, since the real ones depend on ticks and elections.
+func (s *session) raftLog() {
+	s.command("cluster log")
+	const line = "muster cluster log | grep -e INDEX -e upsert-world"
+	code, out := s.shell(line)
+	require.Zero(s.t, code, out)
+	row := 0
+	s.record(line, regexp.MustCompile(`(?m)^\d+ +\d+ +\S+ +\S+ +`).ReplaceAllStringFunc(out, func(string) string {
+		row++
+		return fmt.Sprintf("%-7d  2     2026-11-23T09:30:00.000Z  %-12s  ", 10+row, "root@n1")
+	}))
 }
 
 func (s *session) migrateLog() {

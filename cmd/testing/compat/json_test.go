@@ -289,6 +289,7 @@ func (o tour) nodes() {
 	o.show("debug", "--duration 1s")
 	o.show("status", "")
 	o.show("cluster members", "")
+	o.show("cluster log", "")
 	o.show("cluster settings", "")
 	o.show("cluster set", "lease=9s")
 	o.show("alarm list", "")

@@ -88,7 +88,7 @@ var rules = []rule{
 	command("batch", cli+"attend", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm", child+"batchnode", child+"keeper"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", in+"slurm"),
 	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", child+"sshd", "golang.org/x/crypto/ssh"),
-	command("admin", cli+"base", cli+"lookup", in+"statefile", "system/migrate", "system/webhook"),
+	command("admin", cli+"base", cli+"lookup", in+"raftlog", in+"statefile", "system/migrate", "system/webhook"),
 	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", child+"keeper", child+"mpirun", in+"slurm",
 		"raftnode/storage", "system/webhook"),
 	command("setup", cli+"base", cli+"admin", cli+"serve", "go.yaml.in/yaml/v3"),
@@ -160,6 +160,7 @@ var rules = []rule{
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/environ", "transport/tlsconf", protobuf, "std"}},
 	{packages: []string{in + "terminal"}, may: []string{host + "logs", child + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
 	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
+	{packages: []string{in + "raftlog"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", "raftnode/storage", hraft, protobuf, "std"}},
 	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
 	{packages: []string{in + "slurm"}, may: []string{"transport/input", "transport/smallfile", "std"}},
 	// A step needs no server, so this has no client.

@@ -2542,6 +2542,292 @@ func (*RegisterNodeResponse) Descriptor() ([]byte, []int) {
 	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
+// RaftLogRequest reads one page of the committed Raft log. It works under all versions of the
+// rules. A server that is too old for it answers UNIMPLEMENTED.
+type RaftLogRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Index at which the page starts. 0 = the oldest entry, or with `backward` the newest.
+	From uint64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	// Read toward older entries.
+	Backward bool `protobuf:"varint,2,opt,name=backward,proto3" json:"backward,omitempty"`
+	// Also list ticks, heartbeats, progress reports and Raft's empty entries.
+	All           bool `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaftLogRequest) Reset() {
+	*x = RaftLogRequest{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaftLogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaftLogRequest) ProtoMessage() {}
+
+func (x *RaftLogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaftLogRequest.ProtoReflect.Descriptor instead.
+func (*RaftLogRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *RaftLogRequest) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *RaftLogRequest) GetBackward() bool {
+	if x != nil {
+		return x.Backward
+	}
+	return false
+}
+
+func (x *RaftLogRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+// RaftLogResponse is one page of the log. A page covers a limited part of the log, so it can be
+// empty although more entries follow.
+type RaftLogResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order in which they were read.
+	Entries []*RaftLogEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Index of the oldest entry in the log. Compaction has replaced earlier entries by a snapshot.
+	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
+	// Index of the newest entry that can be read.
+	LastIndex uint64 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// `from` of the next page. There is none if this is below `first_index` or above `last_index`.
+	NextIndex     uint64 `protobuf:"varint,4,opt,name=next_index,json=nextIndex,proto3" json:"next_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaftLogResponse) Reset() {
+	*x = RaftLogResponse{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaftLogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaftLogResponse) ProtoMessage() {}
+
+func (x *RaftLogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaftLogResponse.ProtoReflect.Descriptor instead.
+func (*RaftLogResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RaftLogResponse) GetEntries() []*RaftLogEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *RaftLogResponse) GetFirstIndex() uint64 {
+	if x != nil {
+		return x.FirstIndex
+	}
+	return 0
+}
+
+func (x *RaftLogResponse) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *RaftLogResponse) GetNextIndex() uint64 {
+	if x != nil {
+		return x.NextIndex
+	}
+	return 0
+}
+
+// RaftLogEntry summarizes one entry of the Raft log.
+type RaftLogEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Position in the log, from 1.
+	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// Raft term of the leader that wrote the entry.
+	Term uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	// That leader's wall clock, Unix milliseconds; 0 if unknown.
+	UnixMs int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	// In the order in which they are applied. The state machine may have refused any of them.
+	Commands []*RaftLogCommand `protobuf:"bytes,4,rep,name=commands,proto3" json:"commands,omitempty"`
+	// The entry is from a stopped server whose files do not prove that it was committed.
+	MaybeUncommitted bool `protobuf:"varint,5,opt,name=maybe_uncommitted,json=maybeUncommitted,proto3" json:"maybe_uncommitted,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *RaftLogEntry) Reset() {
+	*x = RaftLogEntry{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaftLogEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaftLogEntry) ProtoMessage() {}
+
+func (x *RaftLogEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaftLogEntry.ProtoReflect.Descriptor instead.
+func (*RaftLogEntry) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *RaftLogEntry) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *RaftLogEntry) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *RaftLogEntry) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *RaftLogEntry) GetCommands() []*RaftLogCommand {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
+func (x *RaftLogEntry) GetMaybeUncommitted() bool {
+	if x != nil {
+		return x.MaybeUncommitted
+	}
+	return false
+}
+
+// RaftLogCommand summarizes one command. It has no command line, variable, credential or URL.
+type RaftLogCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the caller, or its IP address in an open cluster; empty if the cluster acts by itself.
+	Caller string `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Name of the field of Command.body, with hyphens, such as "upsert-world". Other kinds are
+	// "heartbeat", "progress", "configuration", "no-op" and "unknown".
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// What the command concerns, for people; may be empty.
+	Subject       string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaftLogCommand) Reset() {
+	*x = RaftLogCommand{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaftLogCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaftLogCommand) ProtoMessage() {}
+
+func (x *RaftLogCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaftLogCommand.ProtoReflect.Descriptor instead.
+func (*RaftLogCommand) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *RaftLogCommand) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *RaftLogCommand) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *RaftLogCommand) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
 var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
@@ -2750,7 +3036,29 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x0fmachine_version\x18\x05 \x01(\rR\x0emachineVersion\"@\n" +
 	"\x13RegisterNodeRequest\x12)\n" +
 	"\x04node\x18\x01 \x01(\v2\x15.muster.v1.NodeRecordR\x04node\"\x16\n" +
-	"\x14RegisterNodeResponseB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x14RegisterNodeResponse\"R\n" +
+	"\x0eRaftLogRequest\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x1a\n" +
+	"\bbackward\x18\x02 \x01(\bR\bbackward\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"\xa3\x01\n" +
+	"\x0fRaftLogResponse\x121\n" +
+	"\aentries\x18\x01 \x03(\v2\x17.muster.v1.RaftLogEntryR\aentries\x12\x1f\n" +
+	"\vfirst_index\x18\x02 \x01(\x04R\n" +
+	"firstIndex\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12\x1d\n" +
+	"\n" +
+	"next_index\x18\x04 \x01(\x04R\tnextIndex\"\xb5\x01\n" +
+	"\fRaftLogEntry\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x17\n" +
+	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\x125\n" +
+	"\bcommands\x18\x04 \x03(\v2\x19.muster.v1.RaftLogCommandR\bcommands\x12+\n" +
+	"\x11maybe_uncommitted\x18\x05 \x01(\bR\x10maybeUncommitted\"V\n" +
+	"\x0eRaftLogCommand\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubjectB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_cluster_proto_rawDescOnce sync.Once
@@ -2765,7 +3073,7 @@ func file_muster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_muster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_muster_v1_cluster_proto_goTypes = []any{
 	(NodeStatus_NodeRole)(0),       // 0: muster.v1.NodeStatus.NodeRole
 	(Brake_State)(0),               // 1: muster.v1.Brake.State
@@ -2798,43 +3106,49 @@ var file_muster_v1_cluster_proto_goTypes = []any{
 	(*NodeRecord)(nil),             // 28: muster.v1.NodeRecord
 	(*RegisterNodeRequest)(nil),    // 29: muster.v1.RegisterNodeRequest
 	(*RegisterNodeResponse)(nil),   // 30: muster.v1.RegisterNodeResponse
-	(*Timeouts)(nil),               // 31: muster.v1.Timeouts
-	(*LeaderHint)(nil),             // 32: muster.v1.LeaderHint
-	(*Security)(nil),               // 33: muster.v1.Security
-	(Phase)(0),                     // 34: muster.v1.Phase
-	(*RequestMeta)(nil),            // 35: muster.v1.RequestMeta
-	(*Staleness)(nil),              // 36: muster.v1.Staleness
+	(*RaftLogRequest)(nil),         // 31: muster.v1.RaftLogRequest
+	(*RaftLogResponse)(nil),        // 32: muster.v1.RaftLogResponse
+	(*RaftLogEntry)(nil),           // 33: muster.v1.RaftLogEntry
+	(*RaftLogCommand)(nil),         // 34: muster.v1.RaftLogCommand
+	(*Timeouts)(nil),               // 35: muster.v1.Timeouts
+	(*LeaderHint)(nil),             // 36: muster.v1.LeaderHint
+	(*Security)(nil),               // 37: muster.v1.Security
+	(Phase)(0),                     // 38: muster.v1.Phase
+	(*RequestMeta)(nil),            // 39: muster.v1.RequestMeta
+	(*Staleness)(nil),              // 40: muster.v1.Staleness
 }
 var file_muster_v1_cluster_proto_depIdxs = []int32{
-	31, // 0: muster.v1.Settings.timeouts:type_name -> muster.v1.Timeouts
-	32, // 1: muster.v1.FindLeaderResponse.leader:type_name -> muster.v1.LeaderHint
-	32, // 2: muster.v1.StatusResponse.leader:type_name -> muster.v1.LeaderHint
+	35, // 0: muster.v1.Settings.timeouts:type_name -> muster.v1.Timeouts
+	36, // 1: muster.v1.FindLeaderResponse.leader:type_name -> muster.v1.LeaderHint
+	36, // 2: muster.v1.StatusResponse.leader:type_name -> muster.v1.LeaderHint
 	9,  // 3: muster.v1.StatusResponse.nodes:type_name -> muster.v1.NodeStatus
 	10, // 4: muster.v1.StatusResponse.state:type_name -> muster.v1.StateStatus
 	7,  // 5: muster.v1.StatusResponse.alarms:type_name -> muster.v1.Alarm
 	8,  // 6: muster.v1.StatusResponse.members:type_name -> muster.v1.ClusterMember
 	0,  // 7: muster.v1.ClusterMember.role:type_name -> muster.v1.NodeStatus.NodeRole
 	0,  // 8: muster.v1.NodeStatus.role:type_name -> muster.v1.NodeStatus.NodeRole
-	33, // 9: muster.v1.NodeStatus.security:type_name -> muster.v1.Security
-	34, // 10: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
+	37, // 9: muster.v1.NodeStatus.security:type_name -> muster.v1.Security
+	38, // 10: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
 	12, // 11: muster.v1.StateStatus.brake:type_name -> muster.v1.Brake
 	2,  // 12: muster.v1.StateStatus.settings:type_name -> muster.v1.Settings
 	11, // 13: muster.v1.StateStatus.pool:type_name -> muster.v1.PoolStatus
 	1,  // 14: muster.v1.Brake.state:type_name -> muster.v1.Brake.State
-	35, // 15: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
+	39, // 15: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
 	14, // 16: muster.v1.SetRequest.changes:type_name -> muster.v1.SettingChange
 	2,  // 17: muster.v1.SetResponse.settings:type_name -> muster.v1.Settings
-	35, // 18: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
+	39, // 18: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
 	12, // 19: muster.v1.ReleaseAlarmResponse.brake:type_name -> muster.v1.Brake
-	36, // 20: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
-	35, // 21: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
+	40, // 20: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
+	39, // 21: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
 	8,  // 22: muster.v1.RemoveNodeResponse.members:type_name -> muster.v1.ClusterMember
 	28, // 23: muster.v1.RegisterNodeRequest.node:type_name -> muster.v1.NodeRecord
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	33, // 24: muster.v1.RaftLogResponse.entries:type_name -> muster.v1.RaftLogEntry
+	34, // 25: muster.v1.RaftLogEntry.commands:type_name -> muster.v1.RaftLogCommand
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_cluster_proto_init() }
@@ -2853,7 +3167,7 @@ func file_muster_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_cluster_proto_rawDesc), len(file_muster_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

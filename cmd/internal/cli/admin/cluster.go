@@ -13,7 +13,7 @@ import (
 func NewCluster(c *base.Globals) *cobra.Command {
 	return base.Group("cluster", "Manage the cluster's nodes and settings",
 		newClusterMembers(c), newClusterRemove(c), newClusterReplace(c), newClusterRejoin(c), newClusterTransfer(c),
-		newClusterSettings(c), newClusterSet(c), newClusterSecure(c), newClusterUpgradeCheck(c))
+		newClusterSettings(c), newClusterSet(c), newClusterSecure(c), newClusterUpgradeCheck(c), newClusterLog(c))
 }
 
 func newClusterRejoin(c *base.Globals) *cobra.Command {

@@ -229,7 +229,7 @@ var attacks = map[string]attack{
 	},
 	"17 manage the system": by(Operator, "blue", func(s *scene, eve client.Config) {
 		s.refuses(eve, notAllowed, &musterv1.JoinRequest{World: "boss", Mode: musterv1.Mode_MODE_MANAGING_SYSTEM}, &musterv1.StopRequest{Everything: true},
-			&musterv1.RemoveNodeRequest{}, &musterv1.SetTeamRequest{Team: "blue"}, &musterv1.SetTeamRequest{Team: "red", Remove: true},
+			&musterv1.RemoveNodeRequest{}, &musterv1.RaftLogRequest{}, &musterv1.SetTeamRequest{Team: "blue"}, &musterv1.SetTeamRequest{Team: "red", Remove: true},
 			&musterv1.TransferLeaderRequest{}, &musterv1.ReleaseAlarmRequest{}, &musterv1.RegisterNodeRequest{}, &musterv1.SecureRequest{Off: true})
 	}),
 	"18 fill the request table": func(s *scene) func() {

@@ -25,11 +25,12 @@ var File_muster_v1_cluster_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fmuster/v1/cluster_service.proto\x12\tmuster.v1\x1a\x17muster/v1/cluster.proto\x1a\x16muster/v1/output.proto2\xb8\x06\n" +
+	"\x1fmuster/v1/cluster_service.proto\x12\tmuster.v1\x1a\x17muster/v1/cluster.proto\x1a\x16muster/v1/output.proto2\xfa\x06\n" +
 	"\x0eClusterService\x12I\n" +
 	"\n" +
 	"FindLeader\x12\x1c.muster.v1.FindLeaderRequest\x1a\x1d.muster.v1.FindLeaderResponse\x12=\n" +
-	"\x06Status\x12\x18.muster.v1.StatusRequest\x1a\x19.muster.v1.StatusResponse\x12H\n" +
+	"\x06Status\x12\x18.muster.v1.StatusRequest\x1a\x19.muster.v1.StatusResponse\x12@\n" +
+	"\aRaftLog\x12\x19.muster.v1.RaftLogRequest\x1a\x1a.muster.v1.RaftLogResponse\x12H\n" +
 	"\tSaveState\x12\x1b.muster.v1.SaveStateRequest\x1a\x1c.muster.v1.SaveStateResponse0\x01\x12Q\n" +
 	"\fRestoreState\x12\x1e.muster.v1.RestoreStateRequest\x1a\x1f.muster.v1.RestoreStateResponse(\x01\x12O\n" +
 	"\fRegisterNode\x12\x1e.muster.v1.RegisterNodeRequest\x1a\x1f.muster.v1.RegisterNodeResponse\x12:\n" +
@@ -45,52 +46,56 @@ const file_muster_v1_cluster_service_proto_rawDesc = "" +
 var file_muster_v1_cluster_service_proto_goTypes = []any{
 	(*v1.FindLeaderRequest)(nil),      // 0: muster.v1.FindLeaderRequest
 	(*v1.StatusRequest)(nil),          // 1: muster.v1.StatusRequest
-	(*v1.SaveStateRequest)(nil),       // 2: muster.v1.SaveStateRequest
-	(*v1.RestoreStateRequest)(nil),    // 3: muster.v1.RestoreStateRequest
-	(*v1.RegisterNodeRequest)(nil),    // 4: muster.v1.RegisterNodeRequest
-	(*v1.TailsRequest)(nil),           // 5: muster.v1.TailsRequest
-	(*v1.RejoinNodeRequest)(nil),      // 6: muster.v1.RejoinNodeRequest
-	(*v1.RemoveNodeRequest)(nil),      // 7: muster.v1.RemoveNodeRequest
-	(*v1.TransferLeaderRequest)(nil),  // 8: muster.v1.TransferLeaderRequest
-	(*v1.SetRequest)(nil),             // 9: muster.v1.SetRequest
-	(*v1.ReleaseAlarmRequest)(nil),    // 10: muster.v1.ReleaseAlarmRequest
-	(*v1.FindLeaderResponse)(nil),     // 11: muster.v1.FindLeaderResponse
-	(*v1.StatusResponse)(nil),         // 12: muster.v1.StatusResponse
-	(*v1.SaveStateResponse)(nil),      // 13: muster.v1.SaveStateResponse
-	(*v1.RestoreStateResponse)(nil),   // 14: muster.v1.RestoreStateResponse
-	(*v1.RegisterNodeResponse)(nil),   // 15: muster.v1.RegisterNodeResponse
-	(*v1.TailsResponse)(nil),          // 16: muster.v1.TailsResponse
-	(*v1.RejoinNodeResponse)(nil),     // 17: muster.v1.RejoinNodeResponse
-	(*v1.RemoveNodeResponse)(nil),     // 18: muster.v1.RemoveNodeResponse
-	(*v1.TransferLeaderResponse)(nil), // 19: muster.v1.TransferLeaderResponse
-	(*v1.SetResponse)(nil),            // 20: muster.v1.SetResponse
-	(*v1.ReleaseAlarmResponse)(nil),   // 21: muster.v1.ReleaseAlarmResponse
+	(*v1.RaftLogRequest)(nil),         // 2: muster.v1.RaftLogRequest
+	(*v1.SaveStateRequest)(nil),       // 3: muster.v1.SaveStateRequest
+	(*v1.RestoreStateRequest)(nil),    // 4: muster.v1.RestoreStateRequest
+	(*v1.RegisterNodeRequest)(nil),    // 5: muster.v1.RegisterNodeRequest
+	(*v1.TailsRequest)(nil),           // 6: muster.v1.TailsRequest
+	(*v1.RejoinNodeRequest)(nil),      // 7: muster.v1.RejoinNodeRequest
+	(*v1.RemoveNodeRequest)(nil),      // 8: muster.v1.RemoveNodeRequest
+	(*v1.TransferLeaderRequest)(nil),  // 9: muster.v1.TransferLeaderRequest
+	(*v1.SetRequest)(nil),             // 10: muster.v1.SetRequest
+	(*v1.ReleaseAlarmRequest)(nil),    // 11: muster.v1.ReleaseAlarmRequest
+	(*v1.FindLeaderResponse)(nil),     // 12: muster.v1.FindLeaderResponse
+	(*v1.StatusResponse)(nil),         // 13: muster.v1.StatusResponse
+	(*v1.RaftLogResponse)(nil),        // 14: muster.v1.RaftLogResponse
+	(*v1.SaveStateResponse)(nil),      // 15: muster.v1.SaveStateResponse
+	(*v1.RestoreStateResponse)(nil),   // 16: muster.v1.RestoreStateResponse
+	(*v1.RegisterNodeResponse)(nil),   // 17: muster.v1.RegisterNodeResponse
+	(*v1.TailsResponse)(nil),          // 18: muster.v1.TailsResponse
+	(*v1.RejoinNodeResponse)(nil),     // 19: muster.v1.RejoinNodeResponse
+	(*v1.RemoveNodeResponse)(nil),     // 20: muster.v1.RemoveNodeResponse
+	(*v1.TransferLeaderResponse)(nil), // 21: muster.v1.TransferLeaderResponse
+	(*v1.SetResponse)(nil),            // 22: muster.v1.SetResponse
+	(*v1.ReleaseAlarmResponse)(nil),   // 23: muster.v1.ReleaseAlarmResponse
 }
 var file_muster_v1_cluster_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ClusterService.FindLeader:input_type -> muster.v1.FindLeaderRequest
 	1,  // 1: muster.v1.ClusterService.Status:input_type -> muster.v1.StatusRequest
-	2,  // 2: muster.v1.ClusterService.SaveState:input_type -> muster.v1.SaveStateRequest
-	3,  // 3: muster.v1.ClusterService.RestoreState:input_type -> muster.v1.RestoreStateRequest
-	4,  // 4: muster.v1.ClusterService.RegisterNode:input_type -> muster.v1.RegisterNodeRequest
-	5,  // 5: muster.v1.ClusterService.Tails:input_type -> muster.v1.TailsRequest
-	6,  // 6: muster.v1.ClusterService.RejoinNode:input_type -> muster.v1.RejoinNodeRequest
-	7,  // 7: muster.v1.ClusterService.RemoveNode:input_type -> muster.v1.RemoveNodeRequest
-	8,  // 8: muster.v1.ClusterService.TransferLeader:input_type -> muster.v1.TransferLeaderRequest
-	9,  // 9: muster.v1.ClusterService.Set:input_type -> muster.v1.SetRequest
-	10, // 10: muster.v1.ClusterService.ReleaseAlarm:input_type -> muster.v1.ReleaseAlarmRequest
-	11, // 11: muster.v1.ClusterService.FindLeader:output_type -> muster.v1.FindLeaderResponse
-	12, // 12: muster.v1.ClusterService.Status:output_type -> muster.v1.StatusResponse
-	13, // 13: muster.v1.ClusterService.SaveState:output_type -> muster.v1.SaveStateResponse
-	14, // 14: muster.v1.ClusterService.RestoreState:output_type -> muster.v1.RestoreStateResponse
-	15, // 15: muster.v1.ClusterService.RegisterNode:output_type -> muster.v1.RegisterNodeResponse
-	16, // 16: muster.v1.ClusterService.Tails:output_type -> muster.v1.TailsResponse
-	17, // 17: muster.v1.ClusterService.RejoinNode:output_type -> muster.v1.RejoinNodeResponse
-	18, // 18: muster.v1.ClusterService.RemoveNode:output_type -> muster.v1.RemoveNodeResponse
-	19, // 19: muster.v1.ClusterService.TransferLeader:output_type -> muster.v1.TransferLeaderResponse
-	20, // 20: muster.v1.ClusterService.Set:output_type -> muster.v1.SetResponse
-	21, // 21: muster.v1.ClusterService.ReleaseAlarm:output_type -> muster.v1.ReleaseAlarmResponse
-	11, // [11:22] is the sub-list for method output_type
-	0,  // [0:11] is the sub-list for method input_type
+	2,  // 2: muster.v1.ClusterService.RaftLog:input_type -> muster.v1.RaftLogRequest
+	3,  // 3: muster.v1.ClusterService.SaveState:input_type -> muster.v1.SaveStateRequest
+	4,  // 4: muster.v1.ClusterService.RestoreState:input_type -> muster.v1.RestoreStateRequest
+	5,  // 5: muster.v1.ClusterService.RegisterNode:input_type -> muster.v1.RegisterNodeRequest
+	6,  // 6: muster.v1.ClusterService.Tails:input_type -> muster.v1.TailsRequest
+	7,  // 7: muster.v1.ClusterService.RejoinNode:input_type -> muster.v1.RejoinNodeRequest
+	8,  // 8: muster.v1.ClusterService.RemoveNode:input_type -> muster.v1.RemoveNodeRequest
+	9,  // 9: muster.v1.ClusterService.TransferLeader:input_type -> muster.v1.TransferLeaderRequest
+	10, // 10: muster.v1.ClusterService.Set:input_type -> muster.v1.SetRequest
+	11, // 11: muster.v1.ClusterService.ReleaseAlarm:input_type -> muster.v1.ReleaseAlarmRequest
+	12, // 12: muster.v1.ClusterService.FindLeader:output_type -> muster.v1.FindLeaderResponse
+	13, // 13: muster.v1.ClusterService.Status:output_type -> muster.v1.StatusResponse
+	14, // 14: muster.v1.ClusterService.RaftLog:output_type -> muster.v1.RaftLogResponse
+	15, // 15: muster.v1.ClusterService.SaveState:output_type -> muster.v1.SaveStateResponse
+	16, // 16: muster.v1.ClusterService.RestoreState:output_type -> muster.v1.RestoreStateResponse
+	17, // 17: muster.v1.ClusterService.RegisterNode:output_type -> muster.v1.RegisterNodeResponse
+	18, // 18: muster.v1.ClusterService.Tails:output_type -> muster.v1.TailsResponse
+	19, // 19: muster.v1.ClusterService.RejoinNode:output_type -> muster.v1.RejoinNodeResponse
+	20, // 20: muster.v1.ClusterService.RemoveNode:output_type -> muster.v1.RemoveNodeResponse
+	21, // 21: muster.v1.ClusterService.TransferLeader:output_type -> muster.v1.TransferLeaderResponse
+	22, // 22: muster.v1.ClusterService.Set:output_type -> muster.v1.SetResponse
+	23, // 23: muster.v1.ClusterService.ReleaseAlarm:output_type -> muster.v1.ReleaseAlarmResponse
+	12, // [12:24] is the sub-list for method output_type
+	0,  // [0:12] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	ClusterService_FindLeader_FullMethodName     = "/muster.v1.ClusterService/FindLeader"
 	ClusterService_Status_FullMethodName         = "/muster.v1.ClusterService/Status"
+	ClusterService_RaftLog_FullMethodName        = "/muster.v1.ClusterService/RaftLog"
 	ClusterService_SaveState_FullMethodName      = "/muster.v1.ClusterService/SaveState"
 	ClusterService_RestoreState_FullMethodName   = "/muster.v1.ClusterService/RestoreState"
 	ClusterService_RegisterNode_FullMethodName   = "/muster.v1.ClusterService/RegisterNode"
@@ -43,6 +44,8 @@ type ClusterServiceClient interface {
 	FindLeader(ctx context.Context, in *v1.FindLeaderRequest, opts ...grpc.CallOption) (*v1.FindLeaderResponse, error)
 	// Status returns the status of the cluster. Every node serves it.
 	Status(ctx context.Context, in *v1.StatusRequest, opts ...grpc.CallOption) (*v1.StatusResponse, error)
+	// RaftLog returns a page of summaries of the Raft log. Only administrators may call it.
+	RaftLog(ctx context.Context, in *v1.RaftLogRequest, opts ...grpc.CallOption) (*v1.RaftLogResponse, error)
 	// SaveState streams a state file.
 	SaveState(ctx context.Context, in *v1.SaveStateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.SaveStateResponse], error)
 	// RestoreState replaces the state with that of a file. Only the leader serves it. Nothing changes
@@ -87,6 +90,16 @@ func (c *clusterServiceClient) Status(ctx context.Context, in *v1.StatusRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.StatusResponse)
 	err := c.cc.Invoke(ctx, ClusterService_Status_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterServiceClient) RaftLog(ctx context.Context, in *v1.RaftLogRequest, opts ...grpc.CallOption) (*v1.RaftLogResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.RaftLogResponse)
+	err := c.cc.Invoke(ctx, ClusterService_RaftLog_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -205,6 +218,8 @@ type ClusterServiceServer interface {
 	FindLeader(context.Context, *v1.FindLeaderRequest) (*v1.FindLeaderResponse, error)
 	// Status returns the status of the cluster. Every node serves it.
 	Status(context.Context, *v1.StatusRequest) (*v1.StatusResponse, error)
+	// RaftLog returns a page of summaries of the Raft log. Only administrators may call it.
+	RaftLog(context.Context, *v1.RaftLogRequest) (*v1.RaftLogResponse, error)
 	// SaveState streams a state file.
 	SaveState(*v1.SaveStateRequest, grpc.ServerStreamingServer[v1.SaveStateResponse]) error
 	// RestoreState replaces the state with that of a file. Only the leader serves it. Nothing changes
@@ -240,6 +255,9 @@ func (UnimplementedClusterServiceServer) FindLeader(context.Context, *v1.FindLea
 }
 func (UnimplementedClusterServiceServer) Status(context.Context, *v1.StatusRequest) (*v1.StatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Status not implemented")
+}
+func (UnimplementedClusterServiceServer) RaftLog(context.Context, *v1.RaftLogRequest) (*v1.RaftLogResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RaftLog not implemented")
 }
 func (UnimplementedClusterServiceServer) SaveState(*v1.SaveStateRequest, grpc.ServerStreamingServer[v1.SaveStateResponse]) error {
 	return status.Error(codes.Unimplemented, "method SaveState not implemented")
@@ -321,6 +339,24 @@ func _ClusterService_Status_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServiceServer).Status(ctx, req.(*v1.StatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ClusterService_RaftLog_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.RaftLogRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).RaftLog(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_RaftLog_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).RaftLog(ctx, req.(*v1.RaftLogRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -483,6 +519,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Status",
 			Handler:    _ClusterService_Status_Handler,
+		},
+		{
+			MethodName: "RaftLog",
+			Handler:    _ClusterService_RaftLog_Handler,
 		},
 		{
 			MethodName: "RegisterNode",
