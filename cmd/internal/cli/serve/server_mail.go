@@ -4,7 +4,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	netmail "net/mail"
-	"os"
 	"regexp"
 	"strings"
 
@@ -14,6 +13,7 @@ import (
 	"muster/cmd/internal/node/mail"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"
+	"muster/transport/smallfile"
 )
 
 // mailFlags configure the relay for the mail of jobs.
@@ -80,12 +80,12 @@ func readAuthorities(path string) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("--mail-ca: %w", err)
 	}
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
+	if !pool.AppendCertsFromPEM([]byte(text)) {
 		return nil, fmt.Errorf("--mail-ca: %s has no certificate; give a file in PEM format", path)
 	}
 	return pool, nil

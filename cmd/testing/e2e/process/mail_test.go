@@ -117,6 +117,12 @@ func TestMail(t *testing.T) {
 		require.Contains(t, errs, "set --mail-user to an address at example.org or cs.example.org")
 		require.Contains(t, u.sh("sbatch --mail-type END --mail-user x@evil.test --wrap true 2>&1"), "the job sends no mail")
 	})
+	t.Run("an endless file of authorities is refused", func(t *testing.T) {
+		code, _, errs := ann(t).try("muster server --check --data-dir data --listen 127.0.0.1:7380 " +
+			"--mail-relay smtp://localhost --mail-from muster@example.org --mail-domains example.org --mail-ca /dev/zero")
+		require.NotZero(t, code)
+		require.Contains(t, errs, "--mail-ca: read /dev/zero: the file has more than")
+	})
 	t.Run("a refused address does not stop the others", func(t *testing.T) {
 		u := ann(t)
 		u.sh("muster submit --name pair --mail-type END --mail-user unknown,bob -- true")
