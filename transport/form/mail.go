@@ -44,6 +44,10 @@ func MailAddresses(to []string, by Submitter, domains []string) (addresses []str
 	}
 	for _, recipient := range to {
 		name, domain, _ := strings.Cut(recipient, "@")
+		if slices.Contains(strings.Split(name, "."), "") { // RFC 5321, 4.1.2
+			return nil, fmt.Errorf("%q is not a mail address: its name begins or ends with a dot, or has two in a row; "+
+				"correct it with --mail-user", recipient)
+		}
 		domain = cmp.Or(strings.ToLower(domain), domains[0])
 		if !slices.Contains(domains, domain) {
 			return nil, fmt.Errorf("this cluster does not send email to %s: "+

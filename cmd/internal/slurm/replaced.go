@@ -13,6 +13,7 @@ import (
 //	--nodefile=absent  --nodelist=a       the later one
 //	--mem=1G           --mem-per-cpu=1G   both if they have one source, which is an error
 //	--container-env=A  --container-env=B  both if they have one source, and the lists add up
+//	--mail-type=END    --mail-type=FAIL   the same
 //
 // A source is the script, a variable, or the command line.
 
@@ -44,10 +45,20 @@ func (settings Settings) inEffect() (kept Settings) {
 	return kept
 }
 
+// Values returns all values of an option that are in effect, in their order.
+func (settings Settings) Values(name string) (values []string) {
+	for _, s := range settings.inEffect() {
+		if s.Name == name {
+			values = append(values, s.Value)
+		}
+	}
+	return values
+}
+
 // countsBeside reports whether s stays in effect beside a later setting on the same subject.
 func (s Setting) countsBeside(later Setting) bool {
 	switch s.Name {
-	case "container-mounts", "container-env":
+	case "container-mounts", "container-env", "mail-type":
 		return s.source() == later.source()
 	case "mem", "mem-per-cpu", "mem-per-gpu":
 		return s.source() == later.source() && s.Name != later.Name

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/cli/submit"
@@ -11,6 +12,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/form"
+	"muster/transport/input"
 )
 
 // This file has the parts of a submission that depend on how the cluster is set up: the defaults of
@@ -43,23 +45,59 @@ func (s *submission) takesWholeHosts() bool {
 	return s.given.Has("exclusive") && s.given.Value("exclusive") == ""
 }
 
-// applyMail follows --mail-type and --mail-user if the cluster sends mail. A wrong value only gets
-// a note, since scripts with such values ran while these options were ignored.
+// applyMail follows --mail-type and --mail-user if the cluster sends mail. A wrong word only gets
+// a warning, and the others still count, since scripts with such words run under Slurm.
 func (s *submission) applyMail(spec *musterv1.WorldSpec, caller *musterv1.WhoAmIResponse) {
 	if len(caller.MailDomains) == 0 || !s.given.Has("mail-type") {
 		return
 	}
 	isAboutMail := func(setting slurm.Setting) bool { return setting.Name == "mail-type" || setting.Name == "mail-user" }
 	s.ignoredNote, _ = slices.DeleteFunc(slices.Clone(s.given), isAboutMail).Check()
-	mail, note, err := specflags.ParseMail(s.given.Value("mail-type"), s.given.Value("mail-user"))
-	if mail != nil {
-		by := form.Submitter{Owner: caller.Owner, UnixUser: caller.GetGrant().GetUnixUser(), Claimed: unixName()}
-		_, err = form.MailAddresses(mail.To, by, caller.MailDomains)
+	types := s.keepValid(s.mailTypes(), func(word string) error {
+		_, _, err := specflags.ParseMail(word, "")
+		return err
+	})
+	mail, note, _ := specflags.ParseMail(strings.Join(types, ","), "")
+	s.siteNotes = append(s.siteNotes, note)
+	if mail == nil {
+		return
 	}
-	if err != nil {
+	by := form.Submitter{Owner: caller.Owner, UnixUser: caller.GetGrant().GetUnixUser(), Claimed: unixName()}
+	checkRecipients := func(to ...string) error {
+		_, err := form.MailAddresses(to, by, caller.MailDomains)
+		return err
+	}
+	mail.To = input.Entries(s.given.Value("mail-user"))
+	isValid := func(to string) bool { return checkRecipients(to) == nil }
+	if slices.ContainsFunc(mail.To, isValid) { // an empty list would mean the job's owner
+		mail.To = s.keepValid(mail.To, func(to string) error { return checkRecipients(to) })
+	}
+	if err := checkRecipients(mail.To...); err != nil {
 		s.notef("warning: the job sends no mail: %v", err)
 		return
 	}
-	s.siteNotes = append(s.siteNotes, note)
 	spec.Mail = mail
+}
+
+// mailTypes returns the words of all --mail-type settings that count. NONE cancels earlier ones.
+func (s *submission) mailTypes() (words []string) {
+	for _, value := range s.given.Values("mail-type") {
+		if strings.EqualFold(value, "NONE") {
+			words = nil
+		}
+		words = append(words, input.Entries(value)...)
+	}
+	return words
+}
+
+// keepValid returns the words that pass a check, and warns of each other one.
+func (s *submission) keepValid(words []string, check func(string) error) (valid []string) {
+	for _, word := range words {
+		if err := check(word); err != nil {
+			s.notef("warning: %.80q is ignored: %v", word, err)
+			continue
+		}
+		valid = append(valid, word)
+	}
+	return valid
 }
