@@ -54,6 +54,9 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 	}
 	if g.drawsRuleOfVersion6(3) {
 		u.Spec.Mail = &musterv1.Mail{Occasions: []musterv1.Mail_Occasion{1, 2, 3, 4, 5, 6}}
+		if g.State.MachineVersion() >= 7 {
+			u.Spec.Mail.To = []string{"ann", "bob"}
+		}
 	}
 	if !shape.Open && g.rng.IntN(2) == 0 {
 		u.Spec.Exec = &musterv1.Exec{Program: "p", ReadyJoin: g.rng.IntN(3) == 0, MasterPort: 7000 * g.rng.Uint32N(2), SignalTo: g.signalTo()}
@@ -203,6 +206,9 @@ func (g *generator) notified() *musterv1.Command {
 	if due := g.State.Unmailed(); len(due) > 0 && g.drawsRuleOfVersion6(2) {
 		n.Mail, n.Generation = true, slices.Min(due)
 		n.Position = g.State.NextMail(n.Generation).Item.Number
+		if g.State.MachineVersion() >= 7 {
+			n.Served = g.rng.Uint32N(5) // 4 is no recipient
+		}
 	}
 	if n.Position%3 == 0 {
 		n.Skipped, n.Lost, n.Cause = n.Position%2 == 0, 1, "refused"

@@ -1,10 +1,12 @@
 package fsm_test
 
 import (
+	"maps"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"muster/fsm"
@@ -85,6 +87,98 @@ func TestMail_OnRestartsAndLostHosts(t *testing.T) {
 	}
 }
 
+func TestMail_OnceForEachRestartOfAWholeJob(t *testing.T) {
+	const restarts = " restart=all max=3 may-requeue=yes preemptible" + oneGPU
+	kinds := maps.Clone(jobKinds)
+	kinds["ranks"] = []string{"upsert j shape=2 exec restart=failed max=3 preemptible as=ann" + oneGPU}
+	kinds["separate roles"] = []string{"submit j as=ann + learner" + restarts + " + actor" + restarts}
+	requeue := func(r *jobRun) { r.do("requeue j as=ann") }
+	for _, c := range []struct {
+		kind    string
+		trouble func(*jobRun)
+		mails   int
+	}{
+		{"plain", troubles["crash"], 1},
+		{"with --after", troubles["crash"], 1},
+		{"elastic", troubles["crash"], 1},
+		{"roles", troubles["crash"], 1},
+		{"roles", troubles["preemption"], 1},
+		{"batch", troubles["preemption"], 1},
+		{"array", troubles["crash"], 0},
+		{"ranks", troubles["crash"], 0},
+		{"ranks", troubles["preemption"], 1},
+		{"ranks", troubles["lost host"], 1},
+		{"separate roles", troubles["crash"], 0},
+		{"separate roles", troubles["preemption"], 1},
+		{"separate roles", troubles["drain"], 1},
+		{"separate roles", troubles["lost host"], 1},
+		{"separate roles", requeue, 1},
+	} {
+		r := newJobRun(t)
+		r.submitWith(kinds[c.kind], "mail=requeue")
+		r.world = r.worldOnFirstGPU()
+		c.trouble(r)
+		mails := r.takeMail()
+		for range 4 {
+			r.pass(20 * time.Second)
+			mails = append(mails, r.takeMail()...)
+		}
+		assert.Len(t, mails, c.mails, "%+v", c)
+	}
+}
+
+func TestMail_RolesThatRestartInTurnAreNoRequeue(t *testing.T) {
+	const restarts = " restart=all max=3" + oneGPU
+	r := newJobRun(t)
+	r.submitWith([]string{"submit j as=ann + learner" + restarts + " + actor" + restarts}, "mail=requeue")
+	pool, _ := r.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{})
+	require.Len(t, pool.Hosts[0].Places, 2)
+	for _, p := range pool.Hosts[0].Places {
+		r.world = p.World
+		troubles["crash"](r)
+		r.pass(5 * time.Second)
+		r.pass(time.Minute)
+	}
+	require.Empty(t, r.takeMail())
+}
+
+func TestMail_ARequeueAtTheTimeLimitIsOneOccasion(t *testing.T) {
+	for _, kind := range []string{"plain", "with --after", "roles", "elastic", "batch"} {
+		for asked, want := range map[string][]string{"time_limit,requeue": {"TIME_LIMIT"}, "requeue": {"REQUEUE"}, "fail,end": nil} {
+			r := newJobRun(t)
+			r.submitWith(jobKinds[kind], "requeue=1 mail="+asked)
+			r.pass(11 * time.Hour)
+			mails := r.takeMail()
+			r.pass(time.Minute)
+			require.Zero(t, r.summary().EndedUnixMs, kind)
+			require.Equal(t, want, append(mails, r.takeMail()...), "%s with %s", kind, asked)
+		}
+	}
+}
+
+func TestMail_ALaterRestartIsDueForAllRecipientsAgain(t *testing.T) {
+	r := newJobRun(t)
+	r.submitWith(jobKinds["batch"], "may-requeue=yes mail=requeue mail-to=ann,bob")
+	requeue := func() *fsm.DueMail {
+		r.do("requeue j as=ann")
+		r.pass(5 * time.Second)
+		r.pass(5 * time.Minute)
+		return r.State.NextMail(r.summary().Generation)
+	}
+	first := requeue()
+	done := &musterv1.Notified{Mail: true, Generation: first.Job.Generation, Position: first.Item.Number, Served: 1, Lost: 1}
+	confirm := &musterv1.Command{Body: &musterv1.Command_Notified{Notified: done}}
+	r.Append(r.Seal(confirm, confirm))
+	require.NoError(t, r.roundTrip())
+	require.EqualValues(t, 1, r.State.NextMail(first.Job.Generation).Item.Served)
+	require.EqualValues(t, 1, r.State.MailLoss().Events)
+
+	second := requeue()
+	require.Len(t, second.Items, 1)
+	require.Greater(t, second.Item.Number, first.Item.Number)
+	require.Zero(t, second.Item.Served)
+}
+
 func TestMail_ACancelIsAnEndAndNoFailure(t *testing.T) {
 	r := newJobRun(t)
 	r.submitWith(jobKinds["plain"], "mail=end,fail")
@@ -110,7 +204,8 @@ func TestMail_ThatIsForgottenCountsAsLost(t *testing.T) {
 		r.completeAll()
 		r.pass(30 * 24 * time.Hour)
 		require.Empty(t, r.takeMail(), name)
-		require.EqualValues(t, 1, r.State.NotifyLoss().GetEvents(), name)
+		require.EqualValues(t, 1, r.State.MailLoss().GetEvents(), name)
+		require.Nil(t, r.State.NotifyLoss(), name)
 	}
 }
 

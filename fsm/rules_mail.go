@@ -17,11 +17,16 @@ import (
 //  1. An event shows an occasion (noteMailOccasion).
 //  2. When the command is over, the occasion enters the outbox of the job (fileMail), and the
 //     effects of the entry name that job.
-//  3. The leader reads the first item (NextMail), sends it, and proposes Notified (applyMailed).
+//  3. The leader reads the outbox (NextMail). After each message it proposes Notified, which marks
+//     that recipient as served (applyMailed). An item leaves with its last recipient.
 //
 // Mail is about a whole job, so the events of tasks and replicas count for their job. A job begins
-// and hangs once. Its end causes one mail, on the most specific occasion that it has asked for. An
-// outbox has each occasion once, so restarts that are faster than the relay share a mail.
+// and hangs once. Its end, and each restart of the whole job, causes one mail, on the most specific
+// occasion that it has asked for. An outbox has only the latest item of each occasion, so restarts
+// that are faster than the relay share a mail.
+//
+// For example, a job mails ann and bob, and the relay defers bob. The job restarts twice. Ann gets
+// two mails, since the second item is due for both again. Bob later gets only the second one.
 //
 // The outbox is part of the job's record, and is forgotten with it. That counts as a loss.
 //
@@ -102,7 +107,7 @@ type pendingOccasion struct {
 // noteMailOccasion notes the occasion of an event. The rule that emits the event may be in the
 // middle of a change of the record, so the outbox is written later.
 func (s *State) noteMailOccasion(e *musterv1.Event) {
-	occasion := occasionOf(e)
+	occasion := s.occasionOf(e)
 	if occasion == musterv1.Mail_OCCASION_UNSPECIFIED || !s.follows(jobsSendMail) {
 		return
 	}
@@ -124,7 +129,8 @@ func (s *State) noteMailOccasion(e *musterv1.Event) {
 		}
 	}
 	if wanted != nil {
-		item := &musterv1.Outbox_Item{Occasion: occasion, Number: e.Number}
+		isAtLimit := e.Restart.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT
+		item := &musterv1.Outbox_Item{Occasion: occasion, Number: e.Number, RequeuedAtLimit: isAtLimit}
 		s.entry.occasions = append(s.entry.occasions, pendingOccasion{generation, item})
 	}
 }
@@ -143,14 +149,16 @@ func (w *world) mailOfWorld() *musterv1.Mail {
 }
 
 // occasionOf returns the occasion that an event shows. Each kind of end is mailOnEnd here.
-func occasionOf(e *musterv1.Event) musterv1.Mail_Occasion {
+func (s *State) occasionOf(e *musterv1.Event) musterv1.Mail_Occasion {
 	isOfStatus := e.Kind == musterv1.Event_KIND_WORLD_STATUS || e.Kind == musterv1.Event_KIND_JOB
 	switch {
 	case e.Kind == musterv1.Event_KIND_ASSIGNED, isOfStatus && e.Status == musterv1.Status_STATUS_LIVE:
 		return mailOnBegin
 	case e.Kind == musterv1.Event_KIND_STALLED:
 		return mailOnHang
-	case isOfStatus && e.Status == musterv1.Status_STATUS_RESTARTING:
+	case e.Restart.GetScope() == scopeJob:
+		return mailOnRequeue
+	case isOfStatus && e.Status == musterv1.Status_STATUS_RESTARTING && !s.follows(restartsSayTheirCause):
 		return mailOnRequeue
 	case isOfStatus && isFinal(e.Status):
 		return mailOnEnd
@@ -165,7 +173,7 @@ func (s *State) fileMail() {
 		if !ok {
 			continue // its record was dropped at once
 		}
-		if next := sender.outboxWith(o.item); !proto.Equal(next, sender.outbox) {
+		if next := s.outboxWith(sender, o.item); !proto.Equal(next, sender.outbox) {
 			s.putOutbox(o.generation, next)
 			s.entry.effects.Mail = append(s.entry.effects.Mail, o.generation)
 		}
@@ -194,8 +202,8 @@ func (s *State) mailSender(generation uint64) (_ mailSender, ok bool) {
 	return mailSender{rec.GetWorld(), rec.GetSpec().GetMail(), rec.GetOutbox(), rec.GetCondition().GetStatus(), rec.GetFirstCause()}, rec != nil
 }
 
-// outboxWith returns the outbox after an occasion.
-func (m mailSender) outboxWith(item *musterv1.Outbox_Item) *musterv1.Outbox {
+// outboxWith returns the outbox of m after an occasion.
+func (s *State) outboxWith(m mailSender, item *musterv1.Outbox_Item) *musterv1.Outbox {
 	next := &musterv1.Outbox{}
 	proto.Merge(next, m.outbox)
 	candidates := []musterv1.Mail_Occasion{item.Occasion}
@@ -210,6 +218,10 @@ func (m mailSender) outboxWith(item *musterv1.Outbox_Item) *musterv1.Outbox {
 			return next
 		}
 		next.HasHung = true
+	case mailOnRequeue:
+		if item.RequeuedAtLimit {
+			candidates = []musterv1.Mail_Occasion{mailOnTimeLimit, mailOnRequeue}
+		}
 	case mailOnEnd:
 		candidates = m.occasionsOfEnd()
 	}
@@ -217,8 +229,14 @@ func (m mailSender) outboxWith(item *musterv1.Outbox_Item) *musterv1.Outbox {
 	if i < 0 {
 		return next
 	}
-	if !slices.ContainsFunc(next.Items, func(due *musterv1.Outbox_Item) bool { return due.Occasion == candidates[i] }) {
-		next.Items = append(next.Items, &musterv1.Outbox_Item{Occasion: candidates[i], Number: item.Number})
+	filed := proto.CloneOf(item)
+	filed.Occasion = candidates[i]
+	hasSameOccasion := func(due *musterv1.Outbox_Item) bool { return due.Occasion == filed.Occasion }
+	if s.follows(outboxesTrackRecipients) { // some recipients may have got the earlier item
+		next.Items = slices.DeleteFunc(next.Items, hasSameOccasion)
+	}
+	if !slices.ContainsFunc(next.Items, hasSameOccasion) {
+		next.Items = append(next.Items, filed)
 	}
 	return next
 }
@@ -245,24 +263,53 @@ func (s *State) putOutbox(generation uint64, outbox *musterv1.Outbox) {
 	s.updateWorldRecord(generation, func(rec *musterv1.WorldRecord) { rec.Outbox = outbox })
 }
 
-// applyMailed removes a mail that the relay has accepted, or that the leader has given up.
+// allRecipients returns the value of Outbox.Item.served for a mail that is complete. A mail without
+// addresses has one recipient, the owner of its job.
+func allRecipients(m *musterv1.Mail) uint32 { return 1<<max(1, len(m.GetTo())) - 1 }
+
+// applyMailed records that the relay has accepted a mail for some or all of its recipients, or that
+// the leader has given them up.
 func (s *State) applyMailed(n *musterv1.Notified) *musterv1.Outcome {
 	sender, _ := s.mailSender(n.Generation)
 	i := slices.IndexFunc(sender.outbox.GetItems(), func(item *musterv1.Outbox_Item) bool { return item.Number == n.Position })
 	if i < 0 {
-		return &musterv1.Outcome{} // a retry, or the job was forgotten meanwhile
+		return &musterv1.Outcome{} // a retry, or the item was replaced or forgotten meanwhile
 	}
 	next := proto.CloneOf(sender.outbox)
-	next.Items = slices.Delete(next.Items, i, i+1)
+	item, all := next.Items[i], allRecipients(sender.wanted)
+	served := all
+	if n.Served != 0 && s.follows(outboxesTrackRecipients) {
+		served = item.Served | (n.Served & all)
+	}
+	switch served {
+	case all:
+		next.Items = slices.Delete(next.Items, i, i+1)
+	case item.Served:
+		return &musterv1.Outcome{} // a retry
+	default:
+		item.Served = served
+	}
 	s.putOutbox(n.Generation, next)
-	s.noteLostEvents(sender.name, min(n.Lost, 1), n.Cause)
+	s.countLostMail(sender.name, min(n.Lost, 1), n.Cause)
 	return &musterv1.Outcome{}
 }
 
-// noteLostMail counts the mail in an outbox that is dropped, so that the leader shows an alarm.
+// noteLostMail counts the mail in an outbox that is dropped.
 func (s *State) noteLostMail(name string, dropped *musterv1.Outbox) {
-	s.noteLostEvents(name, uint64(len(dropped.GetItems())), "it was forgotten or ran again before its mail was sent")
+	s.countLostMail(name, uint64(len(dropped.GetItems())), "it was forgotten or ran again before its mail was sent")
+}
+
+// countLostMail records that mails about a job will never arrive, so that the leader shows an alarm.
+func (s *State) countLostMail(job string, mails uint64, cause string) {
+	if !s.follows(lostMailHasOwnCount) {
+		s.noteLostEvents(job, mails, cause)
+		return
+	}
+	s.core.MailLoss = s.addLoss(s.core.MailLoss, job, mails, cause)
 }
 
 // fitsOutbox reports whether a stored outbox, which may be nil, is within its bounds.
-func fitsOutbox(o *musterv1.Outbox) bool { return len(o.GetItems()) <= mailOccasions && fits(o, 0) }
+func fitsOutbox(o *musterv1.Outbox) bool {
+	hasUnknownRecipient := func(item *musterv1.Outbox_Item) bool { return item.Served >= 1<<maxMailRecipients }
+	return len(o.GetItems()) <= mailOccasions && !slices.ContainsFunc(o.GetItems(), hasUnknownRecipient) && fits(o, 0)
+}

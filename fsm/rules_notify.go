@@ -82,11 +82,16 @@ func (s *State) advanceFeed(generation, position, skipped uint64) {
 // noteLostEvents records that a receiver will never get some events. It emits no event about that,
 // since a receiver that refuses this event too would cause the next one.
 func (s *State) noteLostEvents(world string, events uint64, cause string) {
-	if events == 0 {
-		return
+	s.core.NotifyLoss = s.addLoss(s.core.NotifyLoss, world, events, cause)
+}
+
+// addLoss returns a record of losses, which may be nil, after a further count of them.
+func (s *State) addLoss(before *musterv1.NotifyLoss, world string, count uint64, cause string) *musterv1.NotifyLoss {
+	if count == 0 {
+		return before
 	}
-	s.core.NotifyLoss = &musterv1.NotifyLoss{
-		Events: s.core.NotifyLoss.GetEvents() + events,
+	return &musterv1.NotifyLoss{
+		Events: before.GetEvents() + count,
 		World:  world,
 		Cause:  clipTo(cause, MaxName),
 		WallMs: s.entry.wallMs,

@@ -8,6 +8,10 @@ import musterv1 "muster/proto/muster/v1"
 type DueMail struct {
 	// Item is confirmed with musterv1.Notified.
 	Item *musterv1.Outbox_Item
+	// Items has Item and all later mails. Each recipient gets them in this order, at its own pace.
+	Items []*musterv1.Outbox_Item
+	// TracksRecipients reports whether the rules in force accept Notified.served.
+	TracksRecipients bool
 	// To has the names and addresses in the spec. If it is empty, the owner of the job is meant.
 	To []string
 	// UnixUser is the Unix user of that owner, and may be empty.
@@ -22,7 +26,10 @@ func (s *State) NextMail(generation uint64) *DueMail {
 	if len(sender.outbox.GetItems()) == 0 {
 		return nil
 	}
-	due := &DueMail{Item: sender.outbox.Items[0], To: sender.wanted.GetTo()}
+	due := &DueMail{
+		Item: sender.outbox.Items[0], Items: sender.outbox.Items,
+		To: sender.wanted.GetTo(), TracksRecipients: s.follows(outboxesTrackRecipients),
+	}
 	if j := s.jobs.byGeneration[generation]; j != nil {
 		due.UnixUser, due.Job = j.rec.UnixUser, s.summarizeJob(j)
 		return due
@@ -50,6 +57,9 @@ func (s *State) Unmailed() (generations []uint64) {
 	}
 	return generations
 }
+
+// MailLoss returns the latest loss of mail, or nil if there was none. The caller must not change it.
+func (s *State) MailLoss() *musterv1.NotifyLoss { return s.core.MailLoss }
 
 // SendsMail reports whether the rules in force let jobs ask for mail.
 func (s *State) SendsMail() bool { return s.follows(jobsSendMail) }

@@ -16,19 +16,17 @@ type message struct{ id, subject, text string }
 // facts is what the state knows for one mail. At most one of job and world is set.
 type facts struct {
 	*fsm.DueMail
+	item    *musterv1.Outbox_Item // one of Items
 	cluster string
 	job     *musterv1.JobsResponse
 	world   *musterv1.ExplainResponse
 }
 
-// readFacts returns the facts for the next mail of a job; nil if none is due. It reads what the
-// team of the job may read, and nothing of a private job, since mail leaves the cluster.
-func readFacts(s *fsm.State, generation uint64) *facts {
-	due := s.NextMail(generation)
-	if due == nil {
-		return nil
-	}
-	f := &facts{DueMail: due, cluster: s.ClusterID()}
+// readFacts returns the facts for one mail of a job. It reads what the team of the job may read,
+// and nothing of a private job, since mail leaves the cluster.
+func readFacts(s *fsm.State, due *fsm.DueMail, item *musterv1.Outbox_Item) *facts {
+	generation := due.Job.Generation
+	f := &facts{DueMail: due, item: item, cluster: s.ClusterID()}
 	if due.Job.Private {
 		return f
 	}
@@ -71,12 +69,15 @@ func (f *facts) compose(advise Adviser, now time.Time) message {
 		t.Line("why: %s", render.OneLine(advise(job).(*musterv1.JobSummary).Reason))
 	}
 	t.Line("\nFor more, run 'muster explain %s' or 'muster logs %[1]s'.", job.Job)
-	return message{id: fmt.Sprintf("%s.%d.%d", f.cluster, job.Generation, f.Item.Number), subject: subject, text: t.String()}
+	return message{id: fmt.Sprintf("%s.%d.%d", f.cluster, job.Generation, f.item.Number), subject: subject, text: t.String()}
 }
 
 // news returns what has happened to the job, as the end of a sentence.
 func (f *facts) news() string {
-	switch f.Item.Occasion {
+	if f.item.RequeuedAtLimit {
+		return "has reached its time limit, and starts again"
+	}
+	switch f.item.Occasion {
 	case musterv1.Mail_OCCASION_BEGIN:
 		return "has started"
 	case musterv1.Mail_OCCASION_HANG:

@@ -5,10 +5,15 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"net/url"
+	"os"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -71,6 +76,9 @@ const deliveryTimeout = 30 * time.Second
 // errRefused marks a message that the relay will never accept.
 var errRefused = errors.New("the relay has refused a mail")
 
+// errDeferred marks a message that the relay may accept later, while it accepts others now.
+var errDeferred = errors.New("the relay has deferred a mail")
+
 // errUnanswered marks a message that the relay has received whole, and perhaps passed on.
 var errUnanswered = errors.New("the relay has not confirmed a mail")
 
@@ -80,7 +88,7 @@ func (c *Config) deliver(ctx context.Context, to string, m message) error {
 	if err := errors.Join(msg.From(c.From), msg.To(to)); err != nil {
 		return fmt.Errorf("%w: %w", errRefused, err)
 	}
-	msg.Subject(m.subject)
+	msg.Subject(keepAsText(m.subject))
 	msg.SetMessageIDWithValue(m.id + "@muster")
 	msg.SetGenHeader("Auto-Submitted", "auto-generated") // RFC 3834: no vacation notice answers it
 	msg.SetBodyString(gomail.TypeTextPlain, m.text)
@@ -95,12 +103,28 @@ func (c *Config) deliver(ctx context.Context, to string, m message) error {
 	switch {
 	case msg.IsDelivered(): // an error in the goodbye does not matter
 		return nil
-	case isRefusal(err):
+	case replyToMessage(err) >= firstPermanent:
 		return fmt.Errorf("%w: %w", errRefused, err)
+	case replyToMessage(err) >= firstTemporary:
+		return fmt.Errorf("%w: %w", errDeferred, err)
 	case isUnanswered(err):
 		return fmt.Errorf("%w: %w", errUnanswered, err)
 	}
 	return err
+}
+
+// keepAsText encodes a subject that a mail program would otherwise decode, since it has the start
+// of an encoded word (RFC 2047). The library encodes only subjects that are not plain ASCII.
+func keepAsText(subject string) string {
+	if !strings.Contains(subject, "=?") {
+		return subject
+	}
+	const runesPerWord = 9 // at most 36 bytes, so that each word fits into a line of the header
+	var words []string
+	for part := range slices.Chunk([]rune(subject), runesPerWord) {
+		words = append(words, "=?UTF-8?b?"+base64.StdEncoding.EncodeToString([]byte(string(part)))+"?=")
+	}
+	return strings.Join(words, " ")
 }
 
 func isUnanswered(err error) bool {
@@ -108,33 +132,67 @@ func isUnanswered(err error) bool {
 	return ok && failure.Reason == gomail.ErrSMTPDataClose && failure.ErrorCode() == 0
 }
 
-// isRefusal reports whether the relay has rejected the recipient or the content for good. Any other
-// error, such as a wrong password, concerns all mail, and an administrator can correct it.
-func isRefusal(err error) bool {
-	const firstPermanent, needsLogin = 500, 530
+// Reply codes of SMTP.
+const (
+	firstTemporary = 400
+	shutsDown      = 421
+	firstPermanent = 500
+	badGreeting    = 504 // Postfix says so only when it gets a recipient
+	needsLogin     = 530
+)
+
+// replyToMessage returns the code with which the relay has rejected the recipient or the content.
+// It returns 0 for any other error, such as a wrong password. Such an error concerns all mail, and
+// an administrator can correct it.
+func replyToMessage(err error) int {
 	failure, ok := errors.AsType[*gomail.SendError](err)
-	if !ok || failure.ErrorCode() < firstPermanent || failure.ErrorCode() == needsLogin {
-		return false
+	if !ok || slices.Contains([]int{shutsDown, badGreeting, needsLogin}, failure.ErrorCode()) {
+		return 0
 	}
-	return failure.Reason == gomail.ErrSMTPRcptTo || failure.Reason == gomail.ErrSMTPDataClose
+	if failure.Reason != gomail.ErrSMTPRcptTo && failure.Reason != gomail.ErrSMTPDataClose {
+		return 0
+	}
+	return failure.ErrorCode()
 }
 
-// newClient returns a client whose connection ends with ctx. The library itself obeys a context
-// only while it connects.
+// fullName matches a host name that has a domain.
+var fullName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)+[a-z]([a-z0-9-]*[a-z0-9])?$`)
+
+// greeting returns the name for EHLO. RFC 5321 requires a full host name or else an address in
+// brackets, and strict relays enforce that. local is this end of the connection.
+func greeting(hostname string, local netip.Addr) string {
+	name := strings.ToLower(hostname)
+	isPlaceholder := strings.HasPrefix(name, "localhost.") || strings.HasSuffix(name, ".localdomain")
+	local = local.Unmap().WithZone("")
+	switch {
+	case fullName.MatchString(name) && !isPlaceholder:
+		return name
+	case local.Is6():
+		return "[IPv6:" + local.String() + "]"
+	}
+	return "[" + local.String() + "]"
+}
+
+// newClient connects to the relay, and returns a client whose connection ends with ctx. The library
+// would obey a context only while it connects, and needs the greeting before that.
 func (c *Config) newClient(ctx context.Context) (*gomail.Client, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", c.Relay.Host)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	security := &tls.Config{ServerName: c.Relay.Hostname(), RootCAs: c.Authorities, MinVersion: tls.VersionTLS12}
-	dial := func(dialCtx context.Context, network, _ string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(dialCtx, network, c.Relay.Host)
-		if err != nil {
-			return nil, err
-		}
-		context.AfterFunc(ctx, func() { _ = conn.Close() })
+	dial := func(context.Context, string, string) (net.Conn, error) {
 		if c.Relay.Scheme == withTLS {
 			return tls.Client(conn, security), nil
 		}
 		return conn, nil
 	}
-	options := []gomail.Option{gomail.WithDialContextFunc(dial), gomail.WithTimeout(deliveryTimeout), gomail.WithTLSConfig(security)}
+	hostname, _ := os.Hostname() // without a name, the address will do
+	options := []gomail.Option{
+		gomail.WithDialContextFunc(dial), gomail.WithTimeout(deliveryTimeout), gomail.WithTLSConfig(security),
+		gomail.WithHELO(greeting(hostname, conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr())),
+	}
 	switch c.Relay.Scheme {
 	case withStartTLS:
 		options = append(options, gomail.WithTLSPolicy(gomail.TLSMandatory))

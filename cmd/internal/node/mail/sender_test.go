@@ -117,7 +117,7 @@ func TestSender_RetriesAFailureAndGivesUpARefusal(t *testing.T) {
 		o.endJob("bob", "c@elsewhere.test")
 		require.Equal(t, "a b", o.after(time.Hour))
 		require.Contains(t, o.Alarms()[0], "451")
-		require.EqualValues(t, 2, o.pool.State.NotifyLoss().Events)
+		require.EqualValues(t, 2, o.pool.State.MailLoss().Events)
 
 		o.SetLeading(false)
 		o.locked(func() { clear(o.answers) })
@@ -126,6 +126,75 @@ func TestSender_RetriesAFailureAndGivesUpARefusal(t *testing.T) {
 		require.Equal(t, "a b later", o.after(time.Hour))
 		require.Empty(t, o.Alarms())
 		require.Empty(t, o.pool.State.Unmailed())
+	})
+}
+
+func TestSender_ADeferredAddressDelaysNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOffice(t)
+		o.locked(func() { o.answers["full"] = errDeferred })
+		o.endJob("ann", "full", "a", "a@example.org")
+		o.endJob("ann", "b", "full")
+		require.Equal(t, "a b", o.after(0))
+		require.Equal(t, "a b", o.after(time.Hour))
+		require.Len(t, o.Alarms(), 1)
+		require.Contains(t, o.Alarms()[0], "mail to full@example.org has been delayed for 1h")
+
+		o.SetLeading(false)
+		clear(o.progress) // as on another server
+		o.locked(func() { clear(o.answers) })
+		o.SetLeading(true)
+		require.Equal(t, "a b full full", o.after(time.Hour))
+		require.Empty(t, o.Alarms())
+		require.Empty(t, o.pool.State.Unmailed())
+		require.Nil(t, o.pool.State.MailLoss())
+	})
+}
+
+func poolOfVersion6() *fsmtest.Pool {
+	p := fsmtest.NewPool(nil)
+	p.Machine = fsmtest.NewMachine()
+	for _, fingerprints := range [][]string{nil, {"secret"}} {
+		start := fsmtest.TermStart(nil)
+		start.MachineVersion, start.Fingerprints = 6, fingerprints
+		p.StartTerm(start)
+	}
+	return p
+}
+
+func TestSender_RemembersRecipientsUnderOlderRules(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOffice(t)
+		o.locked(func() { o.answers["full"] = errDeferred })
+		o.SetLeading(false)
+		o.pool = poolOfVersion6()
+		require.EqualValues(t, 6, o.pool.State.MachineVersion())
+		o.SetLeading(true)
+		o.endJob("ann", "full", "a")
+		o.SetLeading(true)
+		require.Equal(t, "a", o.after(time.Hour))
+		o.locked(func() { clear(o.answers) })
+		require.Equal(t, "a full", o.after(time.Hour))
+		require.Empty(t, o.pool.State.Unmailed())
+	})
+}
+
+func TestSender_RepeatsNoMessageIfTheLogFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOffice(t)
+		o.SetLeading(false)
+		confirm, recovers := o.source.Confirm, time.Now().Add(time.Minute)
+		o.source.Confirm = func(ctx context.Context, n *musterv1.Notified) error {
+			if time.Now().Before(recovers) {
+				return errors.New("no quorum")
+			}
+			return confirm(ctx, n)
+		}
+		o.SetLeading(true)
+		o.endJob("ann", "a", "elsewhere@example.com", "b")
+		require.Equal(t, "a b", o.after(time.Hour))
+		require.Empty(t, o.pool.State.Unmailed())
+		require.EqualValues(t, 1, o.pool.State.MailLoss().Events)
 	})
 }
 
@@ -145,7 +214,7 @@ func TestSender_GivesUpAMailThatMayHaveArrived(t *testing.T) {
 		o.locked(func() { o.answers["slow"] = errUnanswered })
 		o.endJob("ann", "slow", "a")
 		require.Equal(t, "a", o.after(time.Minute))
-		require.EqualValues(t, 1, o.pool.State.NotifyLoss().Events)
+		require.EqualValues(t, 1, o.pool.State.MailLoss().Events)
 	})
 }
 
