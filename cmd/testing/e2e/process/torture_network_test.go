@@ -30,14 +30,14 @@ const (
 	isolatedDir = "/run"
 )
 
-// isolate runs a test again, with processes, mounts and a network of its own, and reports whether
-// this is that run. However the test ends, the kernel then ends all that it has started, and
+// isolate runs a test again, with its own processes, mounts, network and host name, and reports
+// whether this is that run. However the test ends, the kernel then ends all that it has started, and
 // removes its namespaces with their rules.
 func isolate(t *testing.T, flags ...string) (inside bool) {
 	if os.Getenv(isolatedVariable) != "" {
 		return true
 	}
-	unshare := []string{"unshare", "--net", "--pid", "--kill-child", "--mount-proc"}
+	unshare := []string{"unshare", "--net", "--uts", "--pid", "--kill-child", "--mount-proc"}
 	need.Command(t, "run it as root, with the right to create namespaces", append(unshare, "true")...)
 	need.Command(t, "install iproute2, and use a kernel with veth and bridges",
 		append(unshare, "sh", "-c", "ip link add type bridge && ip link add type veth")...)
