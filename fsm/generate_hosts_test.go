@@ -53,6 +53,12 @@ func (g *generator) schedule() *musterv1.Command {
 			q.ByNs, q.Backfill = 10*q.ByNs, true
 		}
 	}
+	if g.State.MachineVersion() >= 7 {
+		q.Reason = []string{"", "", "bad cable", "new driver"}[q.ProcTimeoutNs/int64(time.Second)%4]
+		if g.drawsNewRule(3) {
+			q.Host, q.Hosts = "", []string{q.Host, fmt.Sprint("h", g.State.Number()%6)}
+		}
+	}
 	return &musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: q}, Caller: []*musterv1.Caller{nil, {Name: "ann"}}[g.rng.IntN(2)]}
 }
 

@@ -1,9 +1,12 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -30,31 +33,139 @@ import (
 // host have all ended only loses its places there, and goes on. Ranks that have not started leave
 // any closed host without a stop (rules_waits.go).
 //
+// A request may name several hosts. It changes all of them or none, and no world stops or starts
+// before all have changed. Otherwise, an elastic world would start on the first host that opens,
+// and a drained world would move to the next host of the list.
+//
 // These scripts in testdata show the rules: hosts_schedule.txt, hosts_drain_idle.txt,
-// hosts_drain_first.txt, max_grace_drain.txt, drain_by.txt and drain_self.txt.
+// hosts_drain_first.txt, max_grace_drain.txt, drain_by.txt, drain_self.txt and drain_lists.txt.
 
-// applyScheduleHost cordons, drains or opens a host. A request with a deadline plans a drain, and a
+// MaxScheduledHosts limits the hosts that one request names. The answer about each is stored.
+const MaxScheduledHosts = 1000
+
+// applyScheduleHost cordons, drains or opens hosts. A request with a deadline plans a drain, and a
 // request that names GPUs applies only to those.
 func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
-		h := s.pool.byName[q.GetHost()]
-		if h == nil {
-			return refuseNoHost(q.GetHost())
+		hosts, refusal := s.findScheduledHosts(q)
+		if refusal != nil {
+			return refusal
 		}
-		timeout := q.GetProcTimeoutNs()
-		if timeout < 0 || timeout > maxTimeout || q.GetState() > musterv1.Scheduling_STATE_DRAINING {
-			return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns",
-				"%v, or state %v: must be 0 to %v, and a state that exists",
-				nanoseconds(timeout), q.GetState(), nanoseconds(maxTimeout))
+		if refusal := s.checkScheduleHost(hosts, q); refusal != nil {
+			return refusal
 		}
-		if q.GetByNs() != 0 && s.follows(drainsMayBePlanned) {
-			return s.planDrain(h, q)
+		answers := s.scheduleHosts(hosts, q)
+		answer := answers[0]
+		if s.namesHostList(q) {
+			shortenAnswers(answers)
+			answer = &musterv1.ScheduleHostResponse{Hosts: answers, Number: s.core.Number}
 		}
-		if len(q.Gpus) > 0 && s.follows(gpusFail) {
-			return s.scheduleGPUs(h, q)
-		}
-		return s.changeHostScheduling(h, q)
+		return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
 	})
+}
+
+func (s *State) namesHostList(q *musterv1.ScheduleHostRequest) bool {
+	return len(q.GetHosts()) > 0 && s.follows(hostListsAreAtomic)
+}
+
+func (s *State) plansDrain(q *musterv1.ScheduleHostRequest) bool {
+	return q.GetByNs() != 0 && s.follows(drainsMayBePlanned)
+}
+
+func (s *State) namesSingleGPUs(q *musterv1.ScheduleHostRequest) bool {
+	return len(q.GetGpus()) > 0 && s.follows(gpusFail)
+}
+
+// scheduledNames returns the names of the hosts that a request changes. There is at least one.
+func (s *State) scheduledNames(q *musterv1.ScheduleHostRequest) []string {
+	if s.namesHostList(q) {
+		return q.Hosts
+	}
+	return []string{q.GetHost()}
+}
+
+// findScheduledHosts returns the hosts that a request names, or else a refusal.
+func (s *State) findScheduledHosts(q *musterv1.ScheduleHostRequest) (hosts []*host, refusal *musterv1.Outcome) {
+	names := s.scheduledNames(q)
+	hasRepeats := len(slices.Compact(slices.Sorted(slices.Values(names)))) < len(names)
+	if hasRepeats || len(names) > MaxScheduledHosts {
+		return nil, refuseField(musterv1.Reason_REASON_INVALID, "hosts",
+			"name at most %d hosts, and each only once", MaxScheduledHosts)
+	}
+	for _, name := range names {
+		h := s.pool.byName[name]
+		if h == nil {
+			return nil, refuseNoHost(name)
+		}
+		hosts = append(hosts, h)
+	}
+	return hosts, nil
+}
+
+// checkScheduleHost returns a refusal unless a request can be applied to all of its hosts.
+func (s *State) checkScheduleHost(hosts []*host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
+	timeout := q.GetProcTimeoutNs()
+	if timeout < 0 || timeout > maxTimeout || q.GetState() > musterv1.Scheduling_STATE_DRAINING {
+		return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns",
+			"%v, or state %v: must be 0 to %v, and a state that exists",
+			nanoseconds(timeout), q.GetState(), nanoseconds(maxTimeout))
+	}
+	switch {
+	case s.plansDrain(q):
+		return checkDrainPlan(q)
+	case s.namesSingleGPUs(q):
+		return checkScheduleGPUs(hosts, q)
+	}
+	return nil
+}
+
+// scheduleHosts applies a valid request, and returns the answer for each host.
+func (s *State) scheduleHosts(hosts []*host, q *musterv1.ScheduleHostRequest) (answers []*musterv1.ScheduleHostResponse) {
+	for _, h := range hosts {
+		switch {
+		case s.plansDrain(q):
+			s.planDrain(h, q)
+		case s.namesSingleGPUs(q):
+			s.scheduleGPUs(h, q)
+		default:
+			s.changeHostScheduling(h, q)
+		}
+	}
+	drainsNow := q.State == musterv1.Scheduling_STATE_DRAINING && !s.plansDrain(q)
+	for _, h := range hosts {
+		answer := &musterv1.ScheduleHostResponse{}
+		if drainsNow {
+			reason := cmp.Or(q.Reason, h.rec.Scheduling.Reason)
+			answer.Operation, answer.Worlds = s.drainHost(h, reason, q.ProcTimeoutNs)
+		}
+		answers = append(answers, answer)
+	}
+	s.settle()
+	for i, h := range hosts {
+		answers[i].Scheduling = shownScheduling(h.rec.Scheduling)
+		answers[i].Number = s.core.Number
+		if s.plansDrain(q) {
+			answers[i].DrainInNs = int64(s.drainIn(h))
+		}
+	}
+	return answers
+}
+
+// shortenAnswers removes the texts from the answers beyond the first MaxRequest bytes. The rest of
+// an answer has about 100 bytes, so the answers for the longest list fit in one record.
+func shortenAnswers(answers []*musterv1.ScheduleHostResponse) {
+	size := 0
+	for _, answer := range answers {
+		size += proto.Size(answer)
+		if size <= MaxRequest {
+			continue
+		}
+		answer.Worlds = nil
+		answer.Scheduling = proto.CloneOf(answer.Scheduling)
+		if c := answer.Scheduling; c != nil {
+			c.Reason, c.Caller, c.Cordon = "", "", nil
+		}
+	}
 }
 
 func refuseNoHost(name string) *musterv1.Outcome {
@@ -83,23 +194,18 @@ func (s *State) drainsItself(r Rights, h *host, q *musterv1.ScheduleHostRequest)
 
 // changeHostScheduling gives h the state that a request asks for, at once. A request that repeats
 // the present state and reason keeps the time of the first request.
-func (s *State) changeHostScheduling(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
+func (s *State) changeHostScheduling(h *host, q *musterv1.ScheduleHostRequest) {
 	present := h.rec.Scheduling
-	isRepeated := present.GetState() == q.GetState() && present.GetReason() == clip(q.GetReason())
-	if !isRepeated || h.awaitsDrain() {
-		s.setScheduling(h, q.GetState(), q.GetReason(), s.entry.caller)
+	next := &musterv1.Scheduling{State: q.State, Reason: q.Reason, Caller: s.entry.caller}
+	s.keepReasons(h, next)
+	isRepeated := present.GetState() == next.State && present.GetReason() == clip(next.Reason)
+	confirmsRule := present.GetForFailures() && s.follows(cordonsKeepTheirReason) // no rule reopens h then
+	if !isRepeated || confirmsRule || h.awaitsDrain() {
+		s.putScheduling(h, next)
 	}
-	answer := &musterv1.ScheduleHostResponse{}
-	switch q.GetState() {
-	case musterv1.Scheduling_STATE_UNSPECIFIED:
+	if q.State == musterv1.Scheduling_STATE_UNSPECIFIED {
 		s.hostOpened(h)
-	case musterv1.Scheduling_STATE_DRAINING:
-		answer.Operation, answer.Worlds = s.drainHost(h, q.GetReason(), q.GetProcTimeoutNs())
 	}
-	s.settle()
-	answer.Scheduling = h.rec.Scheduling
-	answer.Number = s.core.Number
-	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
 }
 
 // hostOpened clears the failures of a host that an operator has opened. A host that has left stayed
@@ -142,6 +248,9 @@ func (s *State) putScheduling(h *host, next *musterv1.Scheduling) {
 	}
 	if reason != "" {
 		text += ": " + reason
+	}
+	if next.Cordon != nil {
+		text += "; it is cordoned: " + next.Cordon.Reason
 	}
 	s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "is "+text)
 }
@@ -252,37 +361,38 @@ func (s *State) blameDrain(w *world, h *host, why string) ending {
 
 // Planned drains.
 
-// planDrain applies a request with a deadline. It does not postpone a drain that has begun. Only an
-// operator can postpone a planned drain, so a script on the host may repeat its request.
-func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
+// checkDrainPlan returns a refusal unless a request with a deadline is valid.
+func checkDrainPlan(q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
 	drainsWholeHost := q.State == musterv1.Scheduling_STATE_DRAINING && len(q.Gpus) == 0
 	if q.ByNs < 0 || q.ByNs > maxTimeout || !drainsWholeHost {
 		return refuseField(musterv1.Reason_REASON_INVALID, "by_ns",
 			"%v: must be 0 to %v, and is only for the drain of a host",
 			nanoseconds(q.ByNs), nanoseconds(maxTimeout))
 	}
+	return nil
+}
+
+// planDrain applies a request with a deadline. It does not postpone a drain that has begun. Only an
+// operator can postpone a planned drain, so a script on the host may repeat its request.
+func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) {
 	plannedNs, isPlanned := h.drainAt()
 	hostWouldPostpone := isPlanned && s.entry.rights.Role == roleHost && plannedNs <= s.core.ClockNs+q.ByNs
-	if !h.isDraining() && !hostWouldPostpone {
-		s.putScheduling(h, &musterv1.Scheduling{
-			State:          musterv1.Scheduling_STATE_CORDONED,
-			Reason:         q.Reason,
-			Caller:         s.entry.caller,
-			DrainByNs:      q.ByNs,
-			DrainGraceNs:   s.allowedDrainGrace(q.ProcTimeoutNs),
-			Backfill:       s.grantsBackfill(h, q),
-			IsOutOfService: s.isOutOfService(h),
-		})
-		s.armDrain(h)
-		s.vacateEndedPlaces(h)
+	if h.isDraining() || hostWouldPostpone {
+		return
 	}
-	s.settle()
-	answer := &musterv1.ScheduleHostResponse{
-		Scheduling: h.rec.Scheduling,
-		Number:     s.core.Number,
-		DrainInNs:  int64(s.drainIn(h)),
+	plan := &musterv1.Scheduling{
+		State:          musterv1.Scheduling_STATE_CORDONED,
+		Reason:         q.Reason,
+		Caller:         s.entry.caller,
+		DrainByNs:      q.ByNs,
+		DrainGraceNs:   s.allowedDrainGrace(q.ProcTimeoutNs),
+		Backfill:       s.grantsBackfill(h, q),
+		IsOutOfService: s.isOutOfService(h),
 	}
-	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
+	s.keepReasons(h, plan)
+	s.putScheduling(h, plan)
+	s.armDrain(h)
+	s.vacateEndedPlaces(h)
 }
 
 // awaitsDrain reports whether h has a planned drain. It returns false if h is nil.
@@ -317,7 +427,11 @@ func (s *State) beginDueDrains(numbers []uint32) {
 		}
 		h := s.hostAt(number)
 		plan := h.rec.Scheduling
-		s.setScheduling(h, musterv1.Scheduling_STATE_DRAINING, plan.Reason, plan.Caller)
+		// Omits SinceNs, SinceUnixMs, ForFailures, GraceNs, DrainByNs, DrainGraceNs, Backfill,
+		// IsOutOfService.
+		s.putScheduling(h, &musterv1.Scheduling{
+			State: musterv1.Scheduling_STATE_DRAINING, Reason: plan.Reason, Caller: plan.Caller, Cordon: plan.Cordon,
+		})
 		s.drainHost(h, plan.Reason, plan.DrainGraceNs)
 	}
 }

@@ -408,31 +408,42 @@ func (s *State) hasFailedRecently(g *musterv1.GPUState) bool {
 // maxGPUReason bounds the reason for the cordon of a GPU, in bytes.
 const maxGPUReason = 128
 
-// scheduleGPUs cordons single GPUs of a host, or returns them to service whatever keeps them out.
-func (s *State) scheduleGPUs(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
-	opens := q.State == musterv1.Scheduling_STATE_UNSPECIFIED
-	if !opens && q.State != musterv1.Scheduling_STATE_CORDONED {
+// checkScheduleGPUs returns a refusal unless a request for single GPUs suits all of its hosts.
+func checkScheduleGPUs(hosts []*host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
+	if q.State != musterv1.Scheduling_STATE_UNSPECIFIED && q.State != musterv1.Scheduling_STATE_CORDONED {
 		return refuseField(musterv1.Reason_REASON_INVALID, "gpus",
 			"a single GPU cannot be drained: cordon it, or drain its host")
 	}
-	devices := slices.Compact(slices.Sorted(slices.Values(q.Gpus)))
-	if refusal := h.checkScheduledGPUs(devices); refusal != nil {
-		return refusal
+	devices := scheduledGPUs(q)
+	for _, h := range hosts {
+		if refusal := h.checkScheduledGPUs(devices); refusal != nil {
+			return refusal
+		}
 	}
+	return nil
+}
+
+// scheduledGPUs returns the devices that a request names, sorted and each once.
+func scheduledGPUs(q *musterv1.ScheduleHostRequest) []string {
+	return slices.Compact(slices.Sorted(slices.Values(q.Gpus)))
+}
+
+// scheduleGPUs cordons single GPUs of a host, or returns them to service whatever keeps them out.
+func (s *State) scheduleGPUs(h *host, q *musterv1.ScheduleHostRequest) {
 	cordon := &musterv1.Scheduling{
 		State: q.State, Reason: clipTo(q.Reason, maxGPUReason),
 		SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Caller: s.entry.caller,
 	}
-	for _, device := range devices {
-		if opens {
+	for _, device := range scheduledGPUs(q) {
+		if q.State == musterv1.Scheduling_STATE_UNSPECIFIED {
 			s.uncordonGPU(h, device)
-		} else {
+			continue
+		}
+		keepsReason := q.Reason == "" && h.gpu(device).GetCordon() != nil && s.follows(cordonsKeepTheirReason)
+		if !keepsReason {
 			s.updateGPU(h, device, func(g *musterv1.GPUState) { g.Cordon = cordon })
 		}
 	}
-	s.settle()
-	answer := &musterv1.ScheduleHostResponse{Scheduling: h.rec.Scheduling, Number: s.core.Number}
-	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
 }
 
 // checkScheduledGPUs returns a refusal unless each of the devices has a state, or can get one.

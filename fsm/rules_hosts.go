@@ -191,7 +191,11 @@ func (s *State) renameHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		inherited := replaced.rec.Scheduling
 		hasOwnDrain := h.isDraining() || h.awaitsDrain() // which a cordon would cancel
 		if inherited.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED && !hasOwnDrain {
-			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, inherited.Reason, inherited.Caller)
+			reason, caller := inherited.Reason, inherited.Caller
+			if cordon := inherited.Cordon; cordon != nil { // the drain is not inherited
+				reason, caller = cordon.Reason, cordon.Caller
+			}
+			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, reason, caller)
 		}
 	}
 	s.core.LastHostRemoval = s.core.Number // a late copy of a join must not take the former name

@@ -68,10 +68,15 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		return &musterv1.Command{Body: &musterv1.Command_Undeliverable{Undeliverable: u}}, nil
 	case "cordon", "drain", "open":
 		state := map[string]musterv1.Scheduling_State{"cordon": musterv1.Scheduling_STATE_CORDONED, "drain": musterv1.Scheduling_STATE_DRAINING}[name]
-		return &musterv1.Command{Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT, Name: o["by"]}, Body: &musterv1.Command_ScheduleHost{ScheduleHost: &musterv1.ScheduleHostRequest{
+		q := &musterv1.ScheduleHostRequest{
 			Meta: s.meta(o), Host: args[0], State: state, Reason: o["reason"], ProcTimeoutNs: o.duration("timeout"), ByNs: o.duration("in"),
 			Gpus: list(o["gpus"]), Backfill: o.has("backfill"),
-		}}}, nil
+		}
+		if strings.Contains(q.Host, ",") {
+			q.Host, q.Hosts = "", list(q.Host)
+		}
+		caller := &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT, Name: o["by"]}
+		return &musterv1.Command{Caller: caller, Body: &musterv1.Command_ScheduleHost{ScheduleHost: q}}, nil
 	case "restart":
 		q := &musterv1.RestartRequest{Meta: s.meta(o), World: args[0]}
 		if o.has("exec") {
@@ -174,6 +179,9 @@ func (s *script) hosts() string {
 		}
 		if reason := h.Scheduling.GetReason() + h.Cause; reason != "" {
 			b.WriteString(": " + reason)
+		}
+		if cordon := h.Scheduling.GetCordon(); cordon != nil {
+			b.WriteString("; cordoned: " + cordon.Reason)
 		}
 		if h.Unwell != "" {
 			b.WriteString("; set aside: " + h.Unwell)

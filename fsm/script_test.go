@@ -346,7 +346,13 @@ func (s *script) print(a fsm.Applied) string {
 				fmt.Fprintf(&b, "it %s\n", u.Note)
 			}
 		case *musterv1.Outcome_ScheduleHost:
-			fmt.Fprintf(&b, "%s, stops %v\n", fsm.SchedulingName(o.ScheduleHost.Scheduling.GetState()), o.ScheduleHost.Worlds)
+			answers := o.ScheduleHost.Hosts
+			if len(answers) == 0 {
+				answers = append(answers, o.ScheduleHost)
+			}
+			for _, answer := range answers {
+				fmt.Fprintf(&b, "%s, stops %v\n", fsm.SchedulingName(answer.Scheduling.GetState()), answer.Worlds)
+			}
 		case *musterv1.Outcome_Stop:
 			fmt.Fprintf(&b, "operation %d\n", o.Stop.Operation)
 			for _, w := range o.Stop.Worlds {

@@ -333,7 +333,7 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 		ValidateFeatures(rec.Spec.GetFeatures()) == nil &&
 		rec.Spec.GetMilliCpus() <= MaxMilliCPUs &&
 		rec.Spec.GetMemoryBytes() <= MaxMemory &&
-		fits(rec.Scheduling, maxText+MaxName) &&
+		fits(rec.Scheduling, 2*(maxText+MaxName)) &&
 		s.arePast(rec.Scheduling.GetSinceNs()) &&
 		isSpanUpTo(rec.Scheduling.GetGraceNs(), maxClock) &&
 		fitsDrainPlan(rec.Scheduling) &&

@@ -130,7 +130,7 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 		Cause:           cause,
 		ReportAgeNs:     s.core.ClockNs - lastReport,
 		ReportUnixMs:    s.calendar().unixMs(lastReport),
-		Scheduling:      h.rec.Scheduling,
+		Scheduling:      shownScheduling(h.rec.Scheduling),
 		DrainInNs:       int64(s.drainIn(h)),
 		Unwell:          h.rec.Unwell,
 		Failures:        s.viewHostFailures(r, h),
@@ -231,6 +231,9 @@ func (s *State) redactHostView(r Rights, v *musterv1.HostView) {
 	if v.Scheduling != nil && v.Scheduling.Caller == "" {
 		v.Scheduling.Reason = "" // a rule wrote the reason, which may name any world
 	}
+	if cordon := v.Scheduling.GetCordon(); cordon != nil && cordon.Caller == "" {
+		v.Scheduling.Cordon = nil
+	}
 }
 
 // viewPlacesOnHost adds the first places of h and their devices to its view. Of a place that the
@@ -242,6 +245,7 @@ func (s *State) viewPlacesOnHost(r Rights, h *host, v *musterv1.HostView) {
 			from, to := RanksOf(w, p.Place)
 			v.Places = append(v.Places, &musterv1.HostedPlace{
 				World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices, Owner: w.Owner,
+				DrainEffect: s.drainEffectOnPlace(h, p),
 			})
 		}
 		v.UsedDevices = append(v.UsedDevices, p.Devices...)

@@ -18,6 +18,7 @@ import (
 //	idle         the last survey has marked its idle group (rules_gpu_idle.go)
 //	crash loop   three restarts count, and its last three failures came within an hour
 //	slow         it has a slow rank (rules_collectives.go), or a straggler (view_ranks.go)
+//	drain        a planned drain will end its work (view_drains.go)
 //
 // An array or a job of roles has the gravest trouble among its worlds.
 //
@@ -87,6 +88,7 @@ func (s *State) troubleOfWorld(w *world, survey *GPUSurvey) *musterv1.Trouble {
 		newTrouble(musterv1.Trouble_KIND_IDLE, name, s.describeIdleness(w, survey)),
 		newTrouble(musterv1.Trouble_KIND_CRASH_LOOP, name, s.describeCrashLoop(w, w.rec.EarlierCauses)),
 		newTrouble(musterv1.Trouble_KIND_SLOW, name, s.describeSlowness(w)),
+		newTrouble(musterv1.Trouble_KIND_DRAIN, name, s.describeDrainLoss(w)),
 	)
 }
 

@@ -13,7 +13,7 @@ import (
 
 // All answers and metrics take the Trouble of a job from here. It has three sources:
 //
-//	the state            hangs, crash loops and slow ranks (fsm/view_trouble.go)
+//	the state            hangs, crash loops, slow ranks and planned drains (fsm/view_trouble.go)
 //	the survey of GPUs   idle jobs
 //	the latest plan      jobs that cannot start
 //
@@ -52,6 +52,7 @@ func (s *System) MarkTroubleContext(ctx context.Context, jobs ...*musterv1.JobSu
 		for _, i := range queue.positions(job.Generation) {
 			shortage, whyNever := queue.plan.Shortage(i)
 			job.Shortage = cmp.Or(job.Shortage, shortage)
+			job.AwaitsMaintenance = job.AwaitsMaintenance || queue.plan.AwaitsMaintenance(i)
 			job.Trouble = cmp.Or(job.Trouble, cannotStart(whyNever))
 		}
 		if job.Trouble == nil && job.Kind != musterv1.JobSummary_KIND_WORLD {

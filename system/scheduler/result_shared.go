@@ -16,11 +16,14 @@ import (
 //
 // Tests: TestSharedExplanations_*.
 
-// explanation has the lazy results of Why, WhyImpossible and Shortage for one world.
+// explanation has the lazy results of Why, WhyImpossible, Shortage and AwaitsMaintenance for one
+// world.
 type explanation struct {
 	why        func() string
 	impossible func() (text string, hasAdvice bool)
 	shortage   func() (_ musterv1.JobSummary_Shortage, whyNever string)
+
+	awaitsMaintenance func() bool
 }
 
 // likeness is all that the explanation of an ordinary world depends on, apart from its name.
@@ -92,5 +95,6 @@ func (r *Result) newExplanation(i int) *explanation {
 	e.impossible = sync.OnceValues(func() (string, bool) { return r.composeImpossible(i) })
 	e.why = sync.OnceValue(func() string { return r.composeWhy(i, e) })
 	e.shortage = sync.OnceValues(func() (musterv1.JobSummary_Shortage, string) { return r.findShortage(i, e) })
+	e.awaitsMaintenance = sync.OnceValue(func() bool { return r.findMaintenance(i, e) })
 	return e
 }

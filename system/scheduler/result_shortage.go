@@ -35,6 +35,34 @@ func (r *Result) findShortage(i int, e *explanation) (_ musterv1.JobSummary_Shor
 	return musterv1.JobSummary_SHORTAGE_UNSPECIFIED, ""
 }
 
+// AwaitsMaintenance reports whether the world at an index of the queue needs hosts that are out of
+// service, and one that could run it is only closed to it by a planned drain.
+func (r *Result) AwaitsMaintenance(i int) bool { return r.explain(i).awaitsMaintenance() }
+
+func (r *Result) findMaintenance(i int, e *explanation) bool {
+	if shortage, _ := e.shortage(); shortage != musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE {
+		return false
+	}
+	w := r.Queue[i].world
+	if together := r.Queue[i].reason.together; together != nil {
+		w = together.w
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range r.pass.inOrder {
+		plan := n.Record.Scheduling
+		if plan.GetDrainByNs() == 0 || plan.IsOutOfService {
+			continue
+		}
+		for _, member := range w.members() {
+			if h := r.pass.hindranceOn(member, n); h == isCordoned || h == isDrainedTooSoon {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // whyAlwaysLimited describes a limit that w exceeds by itself; "" if there is none.
 func (r *Result) whyAlwaysLimited(w *world) string {
 	limit := w.exceeds(r.pass.limits[w.Record.Team], fsm.Holding{}, w.need())

@@ -194,8 +194,16 @@ func scheduleHost(q *musterv1.ScheduleHostRequest) error {
 	if by := time.Duration(q.GetByNs()); by < 0 || by > maxProcTimeout || by != 0 && q.GetState() != musterv1.Scheduling_STATE_DRAINING {
 		return Invalid("by_ns", "%v: must be 0 to a year, and is only for a drain", by)
 	}
-	if q.GetHost() == "" {
+	if q.GetHost() == "" && len(q.GetHosts()) == 0 {
 		return Invalid("host", "is empty: name a host of the pool")
 	}
-	return cmp.Or(write(q, q.GetMeta()), text("host", q.GetHost(), maxName), text("reason", q.GetReason(), maxText))
+	if q.GetHost() != "" && len(q.GetHosts()) > 0 {
+		return Invalid("hosts", "cannot be combined with host: set only one of them")
+	}
+	err := cmp.Or(write(q, q.GetMeta()), text("host", q.GetHost(), maxName), text("reason", q.GetReason(), maxText),
+		atMost("hosts", len(q.GetHosts()), fsm.MaxScheduledHosts))
+	for _, host := range q.GetHosts() {
+		err = cmp.Or(err, text("hosts", host, maxName))
+	}
+	return err
 }

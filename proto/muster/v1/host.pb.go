@@ -74,6 +74,59 @@ func (Scheduling_State) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_host_proto_rawDescGZIP(), []int{2, 0}
 }
 
+// DrainEffect is what the planned drain of the host will do to a world.
+type HostedPlace_DrainEffect int32
+
+const (
+	// No drain is planned, the world ends in time, or it moves after a save.
+	HostedPlace_DRAIN_EFFECT_UNSPECIFIED HostedPlace_DrainEffect = 0
+	// The world is stopped for good.
+	HostedPlace_DRAIN_EFFECT_STOP HostedPlace_DrainEffect = 1
+	// The world or its job restarts, although it has reported no save.
+	HostedPlace_DRAIN_EFFECT_RESTART HostedPlace_DrainEffect = 2
+)
+
+// Enum value maps for HostedPlace_DrainEffect.
+var (
+	HostedPlace_DrainEffect_name = map[int32]string{
+		0: "DRAIN_EFFECT_UNSPECIFIED",
+		1: "DRAIN_EFFECT_STOP",
+		2: "DRAIN_EFFECT_RESTART",
+	}
+	HostedPlace_DrainEffect_value = map[string]int32{
+		"DRAIN_EFFECT_UNSPECIFIED": 0,
+		"DRAIN_EFFECT_STOP":        1,
+		"DRAIN_EFFECT_RESTART":     2,
+	}
+)
+
+func (x HostedPlace_DrainEffect) Enum() *HostedPlace_DrainEffect {
+	p := new(HostedPlace_DrainEffect)
+	*p = x
+	return p
+}
+
+func (x HostedPlace_DrainEffect) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HostedPlace_DrainEffect) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_host_proto_enumTypes[1].Descriptor()
+}
+
+func (HostedPlace_DrainEffect) Type() protoreflect.EnumType {
+	return &file_muster_v1_host_proto_enumTypes[1]
+}
+
+func (x HostedPlace_DrainEffect) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HostedPlace_DrainEffect.Descriptor instead.
+func (HostedPlace_DrainEffect) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{10, 0}
+}
+
 // HostSpec is what a host offers.
 type HostSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -248,8 +301,11 @@ type Scheduling struct {
 	Backfill bool `protobuf:"varint,600,opt,name=backfill,proto3" json:"backfill,omitempty"`
 	// With drain_by_ns: the host is cordoned for another reason too, so it gets no backfill.
 	IsOutOfService bool `protobuf:"varint,601,opt,name=is_out_of_service,json=isOutOfService,proto3" json:"is_out_of_service,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// With a drain, planned or begun: the host is also cordoned for this reason. If the drain has no
+	// other reason, answers have that of the cordon in `reason` and `caller` instead.
+	Cordon        *Scheduling_Cordon `protobuf:"bytes,700,opt,name=cordon,proto3" json:"cordon,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Scheduling) Reset() {
@@ -357,6 +413,13 @@ func (x *Scheduling) GetIsOutOfService() bool {
 		return x.IsOutOfService
 	}
 	return false
+}
+
+func (x *Scheduling) GetCordon() *Scheduling_Cordon {
+	if x != nil {
+		return x.Cordon
+	}
+	return nil
 }
 
 // HostRecord has what a host's ProcRecord has no field for.
@@ -1392,7 +1455,9 @@ type HostedPlace struct {
 	// Devices of the place.
 	Devices []string `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
 	// As WorldView.owner.
-	Owner         string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
+	// The effect of the host's planned drain on the world.
+	DrainEffect   HostedPlace_DrainEffect `protobuf:"varint,700,opt,name=drain_effect,json=drainEffect,proto3,enum=muster.v1.HostedPlace_DrainEffect" json:"drain_effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1462,16 +1527,23 @@ func (x *HostedPlace) GetOwner() string {
 	return ""
 }
 
+func (x *HostedPlace) GetDrainEffect() HostedPlace_DrainEffect {
+	if x != nil {
+		return x.DrainEffect
+	}
+	return HostedPlace_DRAIN_EFFECT_UNSPECIFIED
+}
+
 // ScheduleHostRequest opens, cordons or drains a host. A drain stops the worlds that run there.
 type ScheduleHostRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required.
 	Meta *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
-	// Name of the host.
+	// Name of the host; empty with `hosts`.
 	Host string `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
 	// The wanted state.
 	State Scheduling_State `protobuf:"varint,3,opt,name=state,proto3,enum=muster.v1.Scheduling_State" json:"state,omitempty"`
-	// Reason, for display; at most 1 KiB.
+	// Reason, for display; at most 1 KiB. Without one, a host that stays closed keeps its reason.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	// With STATE_DRAINING: time for each proc to end, in nanoseconds; 0 = as its world has it.
 	ProcTimeoutNs int64 `protobuf:"varint,5,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
@@ -1481,7 +1553,9 @@ type ScheduleHostRequest struct {
 	// worlds with a restart policy move at the end of a save. Another state withdraws the plan.
 	ByNs int64 `protobuf:"varint,352,opt,name=by_ns,json=byNs,proto3" json:"by_ns,omitempty"`
 	// With by_ns: see Scheduling.backfill. It does not open a host that was cordoned before.
-	Backfill      bool `protobuf:"varint,600,opt,name=backfill,proto3" json:"backfill,omitempty"`
+	Backfill bool `protobuf:"varint,600,opt,name=backfill,proto3" json:"backfill,omitempty"`
+	// Instead of `host`: up to 1,000 different hosts. Either all of them change at once, or none.
+	Hosts         []string `protobuf:"bytes,700,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1572,6 +1646,13 @@ func (x *ScheduleHostRequest) GetBackfill() bool {
 	return false
 }
 
+func (x *ScheduleHostRequest) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
 // ScheduleHostResponse reports what was done.
 type ScheduleHostResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1584,7 +1665,10 @@ type ScheduleHostResponse struct {
 	// The state's number after this request.
 	Number uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
 	// Time until a planned drain begins, in nanoseconds.
-	DrainInNs     int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
+	DrainInNs int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
+	// The answer for each of ScheduleHostRequest.hosts, in their order. Beside these, only `number`
+	// is set. Answers beyond the first 128 KiB lack their worlds, reasons and callers.
+	Hosts         []*ScheduleHostResponse `protobuf:"bytes,700,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1652,6 +1736,13 @@ func (x *ScheduleHostResponse) GetDrainInNs() int64 {
 		return x.DrainInNs
 	}
 	return 0
+}
+
+func (x *ScheduleHostResponse) GetHosts() []*ScheduleHostResponse {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
 }
 
 // Survivor is a run of a rank with processes that SIGKILL has not ended. It keeps a slot and its
@@ -1728,6 +1819,61 @@ func (x *Survivor) GetPids() []uint32 {
 	return nil
 }
 
+// Cordon is why a host was cordoned.
+type Scheduling_Cordon struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As Scheduling.reason.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	// As Scheduling.caller.
+	Caller        string `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Scheduling_Cordon) Reset() {
+	*x = Scheduling_Cordon{}
+	mi := &file_muster_v1_host_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Scheduling_Cordon) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Scheduling_Cordon) ProtoMessage() {}
+
+func (x *Scheduling_Cordon) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_host_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Scheduling_Cordon.ProtoReflect.Descriptor instead.
+func (*Scheduling_Cordon) Descriptor() ([]byte, []int) {
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *Scheduling_Cordon) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Scheduling_Cordon) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
 var File_muster_v1_host_proto protoreflect.FileDescriptor
 
 const file_muster_v1_host_proto_rawDesc = "" +
@@ -1745,7 +1891,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\xc6\x03\n" +
+	"generation\"\xb7\x04\n" +
 	"\n" +
 	"Scheduling\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
@@ -1758,7 +1904,11 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\vdrain_by_ns\x18\xe0\x02 \x01(\x03R\tdrainByNs\x12%\n" +
 	"\x0edrain_grace_ns\x18\xe1\x02 \x01(\x03R\fdrainGraceNs\x12\x1b\n" +
 	"\bbackfill\x18\xd8\x04 \x01(\bR\bbackfill\x12*\n" +
-	"\x11is_out_of_service\x18\xd9\x04 \x01(\bR\x0eisOutOfService\"F\n" +
+	"\x11is_out_of_service\x18\xd9\x04 \x01(\bR\x0eisOutOfService\x125\n" +
+	"\x06cordon\x18\xbc\x05 \x01(\v2\x1c.muster.v1.Scheduling.CordonR\x06cordon\x1a8\n" +
+	"\x06Cordon\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06caller\x18\x02 \x01(\tR\x06caller\"F\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
@@ -1869,14 +2019,19 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x15measured_memory_bytes\x18\xd8\x04 \x01(\x04R\x13measuredMemoryBytes\x12$\n" +
 	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\x120\n" +
 	"\btimeouts\x18\xee\x05 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12*\n" +
-	"\x10follows_settings\x18\xef\x05 \x01(\bR\x0ffollowsSettings\"\x89\x01\n" +
+	"\x10follows_settings\x18\xef\x05 \x01(\bR\x0ffollowsSettings\"\xaf\x02\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x02 \x01(\rR\tfirstRank\x12\x14\n" +
 	"\x05ranks\x18\x03 \x01(\rR\x05ranks\x12\x18\n" +
 	"\adevices\x18\x04 \x03(\tR\adevices\x12\x15\n" +
-	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\x90\x02\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\x12F\n" +
+	"\fdrain_effect\x18\xbc\x05 \x01(\x0e2\".muster.v1.HostedPlace.DrainEffectR\vdrainEffect\"\\\n" +
+	"\vDrainEffect\x12\x1c\n" +
+	"\x18DRAIN_EFFECT_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11DRAIN_EFFECT_STOP\x10\x01\x12\x18\n" +
+	"\x14DRAIN_EFFECT_RESTART\x10\x02\"\xa7\x02\n" +
 	"\x13ScheduleHostRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x121\n" +
@@ -1885,7 +2040,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x0fproc_timeout_ns\x18\x05 \x01(\x03R\rprocTimeoutNs\x12\x13\n" +
 	"\x04gpus\x18\xb7\x02 \x03(\tR\x04gpus\x12\x14\n" +
 	"\x05by_ns\x18\xe0\x02 \x01(\x03R\x04byNs\x12\x1b\n" +
-	"\bbackfill\x18\xd8\x04 \x01(\bR\bbackfill\"\xbc\x01\n" +
+	"\bbackfill\x18\xd8\x04 \x01(\bR\bbackfill\x12\x15\n" +
+	"\x05hosts\x18\xbc\x05 \x03(\tR\x05hosts\"\xf4\x01\n" +
 	"\x14ScheduleHostResponse\x125\n" +
 	"\n" +
 	"scheduling\x18\x01 \x01(\v2\x15.muster.v1.SchedulingR\n" +
@@ -1893,7 +2049,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\toperation\x18\x02 \x01(\x04R\toperation\x12\x16\n" +
 	"\x06worlds\x18\x03 \x03(\tR\x06worlds\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x1f\n" +
-	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\"b\n" +
+	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\x126\n" +
+	"\x05hosts\x18\xbc\x05 \x03(\v2\x1f.muster.v1.ScheduleHostResponseR\x05hosts\"b\n" +
 	"\bSurvivor\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x18\n" +
@@ -1912,71 +2069,76 @@ func file_muster_v1_host_proto_rawDescGZIP() []byte {
 	return file_muster_v1_host_proto_rawDescData
 }
 
-var file_muster_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_muster_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_muster_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_muster_v1_host_proto_goTypes = []any{
 	(Scheduling_State)(0),        // 0: muster.v1.Scheduling.State
-	(*HostSpec)(nil),             // 1: muster.v1.HostSpec
-	(*ReservedWorld)(nil),        // 2: muster.v1.ReservedWorld
-	(*Scheduling)(nil),           // 3: muster.v1.Scheduling
-	(*HostRecord)(nil),           // 4: muster.v1.HostRecord
-	(*GPUState)(nil),             // 5: muster.v1.GPUState
-	(*GPUReport)(nil),            // 6: muster.v1.GPUReport
-	(*HostFailure)(nil),          // 7: muster.v1.HostFailure
-	(*HostsRequest)(nil),         // 8: muster.v1.HostsRequest
-	(*HostsResponse)(nil),        // 9: muster.v1.HostsResponse
-	(*HostView)(nil),             // 10: muster.v1.HostView
-	(*HostedPlace)(nil),          // 11: muster.v1.HostedPlace
-	(*ScheduleHostRequest)(nil),  // 12: muster.v1.ScheduleHostRequest
-	(*ScheduleHostResponse)(nil), // 13: muster.v1.ScheduleHostResponse
-	(*Survivor)(nil),             // 14: muster.v1.Survivor
-	(*SlowJob)(nil),              // 15: muster.v1.SlowJob
-	(*GPU)(nil),                  // 16: muster.v1.GPU
-	(*GPUFault)(nil),             // 17: muster.v1.GPUFault
-	(*ProcRef)(nil),              // 18: muster.v1.ProcRef
-	(*GPUNews)(nil),              // 19: muster.v1.GPUNews
-	(*Label)(nil),                // 20: muster.v1.Label
-	(*Staleness)(nil),            // 21: muster.v1.Staleness
-	(Health)(0),                  // 22: muster.v1.Health
-	(*Timeouts)(nil),             // 23: muster.v1.Timeouts
-	(*RequestMeta)(nil),          // 24: muster.v1.RequestMeta
+	(HostedPlace_DrainEffect)(0), // 1: muster.v1.HostedPlace.DrainEffect
+	(*HostSpec)(nil),             // 2: muster.v1.HostSpec
+	(*ReservedWorld)(nil),        // 3: muster.v1.ReservedWorld
+	(*Scheduling)(nil),           // 4: muster.v1.Scheduling
+	(*HostRecord)(nil),           // 5: muster.v1.HostRecord
+	(*GPUState)(nil),             // 6: muster.v1.GPUState
+	(*GPUReport)(nil),            // 7: muster.v1.GPUReport
+	(*HostFailure)(nil),          // 8: muster.v1.HostFailure
+	(*HostsRequest)(nil),         // 9: muster.v1.HostsRequest
+	(*HostsResponse)(nil),        // 10: muster.v1.HostsResponse
+	(*HostView)(nil),             // 11: muster.v1.HostView
+	(*HostedPlace)(nil),          // 12: muster.v1.HostedPlace
+	(*ScheduleHostRequest)(nil),  // 13: muster.v1.ScheduleHostRequest
+	(*ScheduleHostResponse)(nil), // 14: muster.v1.ScheduleHostResponse
+	(*Survivor)(nil),             // 15: muster.v1.Survivor
+	(*Scheduling_Cordon)(nil),    // 16: muster.v1.Scheduling.Cordon
+	(*SlowJob)(nil),              // 17: muster.v1.SlowJob
+	(*GPU)(nil),                  // 18: muster.v1.GPU
+	(*GPUFault)(nil),             // 19: muster.v1.GPUFault
+	(*ProcRef)(nil),              // 20: muster.v1.ProcRef
+	(*GPUNews)(nil),              // 21: muster.v1.GPUNews
+	(*Label)(nil),                // 22: muster.v1.Label
+	(*Staleness)(nil),            // 23: muster.v1.Staleness
+	(Health)(0),                  // 24: muster.v1.Health
+	(*Timeouts)(nil),             // 25: muster.v1.Timeouts
+	(*RequestMeta)(nil),          // 26: muster.v1.RequestMeta
 }
 var file_muster_v1_host_proto_depIdxs = []int32{
-	2,  // 0: muster.v1.HostSpec.worlds:type_name -> muster.v1.ReservedWorld
+	3,  // 0: muster.v1.HostSpec.worlds:type_name -> muster.v1.ReservedWorld
 	0,  // 1: muster.v1.Scheduling.state:type_name -> muster.v1.Scheduling.State
-	1,  // 2: muster.v1.HostRecord.spec:type_name -> muster.v1.HostSpec
-	3,  // 3: muster.v1.HostRecord.scheduling:type_name -> muster.v1.Scheduling
-	7,  // 4: muster.v1.HostRecord.failures:type_name -> muster.v1.HostFailure
-	14, // 5: muster.v1.HostRecord.survivors:type_name -> muster.v1.Survivor
-	5,  // 6: muster.v1.HostRecord.gpus:type_name -> muster.v1.GPUState
-	15, // 7: muster.v1.HostRecord.slow_jobs:type_name -> muster.v1.SlowJob
-	16, // 8: muster.v1.GPUState.gpu:type_name -> muster.v1.GPU
-	17, // 9: muster.v1.GPUState.out:type_name -> muster.v1.GPUFault
-	3,  // 10: muster.v1.GPUState.cordon:type_name -> muster.v1.Scheduling
-	18, // 11: muster.v1.GPUReport.host:type_name -> muster.v1.ProcRef
-	16, // 12: muster.v1.GPUReport.gpus:type_name -> muster.v1.GPU
-	19, // 13: muster.v1.GPUReport.news:type_name -> muster.v1.GPUNews
-	20, // 14: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
-	10, // 15: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
-	21, // 16: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
-	18, // 17: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
-	22, // 18: muster.v1.HostView.health:type_name -> muster.v1.Health
-	20, // 19: muster.v1.HostView.labels:type_name -> muster.v1.Label
-	1,  // 20: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
-	3,  // 21: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
-	11, // 22: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
-	7,  // 23: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
-	14, // 24: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
-	5,  // 25: muster.v1.HostView.gpus:type_name -> muster.v1.GPUState
-	23, // 26: muster.v1.HostView.timeouts:type_name -> muster.v1.Timeouts
-	24, // 27: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 28: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
-	3,  // 29: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	16, // 2: muster.v1.Scheduling.cordon:type_name -> muster.v1.Scheduling.Cordon
+	2,  // 3: muster.v1.HostRecord.spec:type_name -> muster.v1.HostSpec
+	4,  // 4: muster.v1.HostRecord.scheduling:type_name -> muster.v1.Scheduling
+	8,  // 5: muster.v1.HostRecord.failures:type_name -> muster.v1.HostFailure
+	15, // 6: muster.v1.HostRecord.survivors:type_name -> muster.v1.Survivor
+	6,  // 7: muster.v1.HostRecord.gpus:type_name -> muster.v1.GPUState
+	17, // 8: muster.v1.HostRecord.slow_jobs:type_name -> muster.v1.SlowJob
+	18, // 9: muster.v1.GPUState.gpu:type_name -> muster.v1.GPU
+	19, // 10: muster.v1.GPUState.out:type_name -> muster.v1.GPUFault
+	4,  // 11: muster.v1.GPUState.cordon:type_name -> muster.v1.Scheduling
+	20, // 12: muster.v1.GPUReport.host:type_name -> muster.v1.ProcRef
+	18, // 13: muster.v1.GPUReport.gpus:type_name -> muster.v1.GPU
+	21, // 14: muster.v1.GPUReport.news:type_name -> muster.v1.GPUNews
+	22, // 15: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
+	11, // 16: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
+	23, // 17: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
+	20, // 18: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
+	24, // 19: muster.v1.HostView.health:type_name -> muster.v1.Health
+	22, // 20: muster.v1.HostView.labels:type_name -> muster.v1.Label
+	2,  // 21: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
+	4,  // 22: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
+	12, // 23: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
+	8,  // 24: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
+	15, // 25: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
+	6,  // 26: muster.v1.HostView.gpus:type_name -> muster.v1.GPUState
+	25, // 27: muster.v1.HostView.timeouts:type_name -> muster.v1.Timeouts
+	1,  // 28: muster.v1.HostedPlace.drain_effect:type_name -> muster.v1.HostedPlace.DrainEffect
+	26, // 29: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 30: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
+	4,  // 31: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
+	14, // 32: muster.v1.ScheduleHostResponse.hosts:type_name -> muster.v1.ScheduleHostResponse
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_host_proto_init() }
@@ -1993,8 +2155,8 @@ func file_muster_v1_host_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_host_proto_rawDesc), len(file_muster_v1_host_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   14,
+			NumEnums:      2,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
