@@ -109,10 +109,7 @@ func hostReason(h *musterv1.HostView) string {
 	if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED {
 		return h.GetCause()
 	}
-	reason := h.GetScheduling().GetReason()
-	if caller := h.GetScheduling().GetCaller(); caller != "" {
-		reason = strings.TrimSpace(reason + " (by " + caller + ")")
-	}
+	reason := closureText(h.GetScheduling())
 	if len(h.GetSurvivors()) > 0 {
 		reason = strings.TrimSuffix(survivorsText(h.Survivors)+"; "+reason, "; ")
 	}
@@ -125,6 +122,22 @@ func hostReason(h *musterv1.HostView) string {
 	slow := fmt.Sprintf("was the slow host of %d jobs within a week", h.GetSlowJobs())
 	fewerGPUs := fmt.Sprintf("has fewer GPUs than before: %d of %d", len(h.GetSpec().GetDevices()), h.GetExpectedGpus())
 	return joinGiven("; ", reason, textIf(h.GetExpectedGpus() > 0, fewerGPUs), textIf(h.GetSlowJobs() > 0, slow))
+}
+
+// closureText returns why a host is cordoned or drained, and by whom. The caller that has opened a
+// host is left out.
+func closureText(c *musterv1.Scheduling) string {
+	if c.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED {
+		return c.GetReason()
+	}
+	withCaller := func(reason, caller string) string {
+		return joinGiven(" ", reason, textIf(caller != "", "(by "+caller+")"))
+	}
+	text := withCaller(c.Reason, c.Caller)
+	if c.Cordon != nil {
+		text += "; cordoned: " + withCaller(c.Cordon.Reason, c.Cordon.Caller)
+	}
+	return text
 }
 
 // imagesText returns whether a host runs images, and why not.

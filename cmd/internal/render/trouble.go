@@ -22,6 +22,8 @@ func troubleWord(trouble *musterv1.Trouble) string {
 		return "slow"
 	case musterv1.Trouble_KIND_CANNOT_START:
 		return "cannot start"
+	case musterv1.Trouble_KIND_DRAIN:
+		return "drain planned"
 	}
 	return "needs its owner" // a kind of newer servers
 }

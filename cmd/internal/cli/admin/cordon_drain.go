@@ -73,8 +73,8 @@ The command waits until nothing is running on the host. It waits indefinitely un
 	}
 	cmd.Long += `
 
-HOST can be a list, such as 'gpu[1-6]' or gpu1,gpu4. If any host in the list is unknown, the command
-changes nothing.`
+HOST can be a list, such as 'gpu[1-6]' or gpu1,gpu4. The command changes all of its hosts at once.
+If any host in the list is unknown, the command changes nothing.`
 	if verb != "drain" {
 		cmd.Example += "\n  muster " + verb + " node-c --gpu 3"
 		flagdef.Names(cmd, &req.Gpus, "gpu", nil, "numbers or names of individual GPUs to act on, instead of the whole host")
@@ -94,11 +94,9 @@ type scheduled struct {
 	Answer render.API `json:"answer"`
 
 	answer *musterv1.ScheduleHostResponse
-	text   string
 }
 
-// run checks the flags, and sends a request for each host. It waits for drains only after it has
-// begun all of them.
+// run checks the flags, changes the hosts, and waits for their drains.
 func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, list string) error {
 	if f.grace < 0 {
 		return parse.Usagef("--grace %v: give a duration of 0 or more", f.grace)
@@ -112,6 +110,9 @@ func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, list string) er
 	}
 	f.request.ProcTimeoutNs = int64(f.grace)
 	return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+		if isOneHost(requestCtx, cluster, list) {
+			hosts = []string{list}
+		}
 		if err := checkHostsExist(requestCtx, cluster, hosts); err != nil {
 			return err
 		}
@@ -119,15 +120,13 @@ func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, list string) er
 		if err != nil {
 			return err
 		}
-		for _, r := range results {
-			r.text, err = f.finish(ctx, cmd, cluster, r.Host, r.answer)
-			if err != nil {
-				return err
-			}
+		lines, err := f.finish(ctx, cmd, cluster, results)
+		if err != nil {
+			return err
 		}
 		write := func(t *render.Buffer) {
-			for _, r := range results {
-				t.Line("%s", r.text)
+			for _, line := range lines {
+				t.Line("%s", line)
 			}
 		}
 		if isList := hosts[0] != list; isList {
@@ -137,9 +136,22 @@ func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, list string) er
 	})
 }
 
+// hostSeparators may stand between the hosts of a list, like a comma. But a name may contain them.
+const hostSeparators = "; \t\r\n"
+
+// isOneHost reports whether a text that looks like a list is the name of a host. It ignores errors,
+// which the next request meets again.
+func isOneHost(ctx context.Context, cluster *client.Cluster, text string) bool {
+	if !strings.ContainsAny(text, hostSeparators) || len(text) > fsm.MaxName {
+		return false
+	}
+	answer, _ := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{text}})
+	return len(answer.GetHosts()) == 1
+}
+
 // expandHosts returns the hosts that a list names, each once.
 func expandHosts(list string) (hosts []string, _ error) {
-	if !strings.ContainsAny(list, "[,") {
+	if !strings.ContainsAny(list, "[,"+hostSeparators) {
 		return []string{list}, nil // the cluster explains a wrong name
 	}
 	all, err := input.Hosts(list)
@@ -159,9 +171,11 @@ func expandHosts(list string) (hosts []string, _ error) {
 	return hosts, nil
 }
 
+// maxNamesInRequest is the limit of HostsRequest.hosts.
+const maxNamesInRequest = 1000
+
 // checkHostsExist keeps a list with a misspelled name from taking effect in part.
 func checkHostsExist(ctx context.Context, cluster *client.Cluster, hosts []string) error {
-	const maxNamesInRequest = 1000
 	if len(hosts) == 1 {
 		return nil
 	}
@@ -179,55 +193,78 @@ func checkHostsExist(ctx context.Context, cluster *client.Cluster, hosts []strin
 	return nil
 }
 
-// send sends the request for each host, and ends at the first error.
+// send changes the hosts with as few requests as the cluster allows, and ends at the first error.
 func (f *scheduleFlags) send(ctx context.Context, timeout time.Duration, cluster *client.Cluster, hosts []string) (results []*scheduled, _ error) {
-	for i, host := range hosts {
-		req := proto.CloneOf(f.request)
-		req.Host = host
+	perRequest := fsm.MaxScheduledHosts
+	for len(hosts) > 0 {
+		names := hosts[:min(len(hosts), perRequest)]
 		requestCtx, cancel := context.WithTimeout(ctx, timeout)
-		answer, err := cluster.ScheduleHost(requestCtx, req)
+		answers, err := f.sendOne(requestCtx, cluster, names)
 		cancel()
-		if err != nil && i > 0 {
-			err = fmt.Errorf("host %s: %w; the earlier hosts in the list were already changed", host, err)
+		if len(names) > 1 && client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
+			perRequest = 1 // older rules take no list
+			continue
+		}
+		if err != nil && len(results) > 0 {
+			err = fmt.Errorf("host %s: %w; the earlier hosts in the list were already changed", names[0], err)
 		}
 		if err != nil {
 			return nil, err
 		}
-		results = append(results, &scheduled{Host: host, Answer: render.API{Message: answer}, answer: answer})
+		for i, answer := range answers {
+			results = append(results, &scheduled{Host: names[i], Answer: render.API{Message: answer}, answer: answer})
+		}
+		hosts = hosts[len(names):]
 	}
 	return results, nil
 }
 
-// finish waits for the end of a drain, unless --no-wait or --by is given. Then it describes the
-// state of the host, and the worlds that stop or move.
-func (f *scheduleFlags) finish(
-	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, host string, answer *musterv1.ScheduleHostResponse,
-) (string, error) {
+// sendOne sends one request, and returns the answer for each of its hosts.
+func (f *scheduleFlags) sendOne(ctx context.Context, cluster *client.Cluster, hosts []string) ([]*musterv1.ScheduleHostResponse, error) {
+	req := proto.CloneOf(f.request)
+	if len(hosts) == 1 {
+		req.Host = hosts[0]
+		answer, err := cluster.ScheduleHost(ctx, req)
+		return []*musterv1.ScheduleHostResponse{answer}, err
+	}
+	req.Hosts = hosts
+	answer, err := cluster.ScheduleHost(ctx, req)
+	return answer.GetHosts(), err
+}
+
+// finish waits for the end of the drains, unless --no-wait or --by is given. Then it returns a line
+// for each host, with its state and what happens to its worlds.
+func (f *scheduleFlags) finish(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, results []*scheduled) (lines []string, _ error) {
 	if f.request.ByNs != 0 {
-		return describePlannedDrain(f.request, host, answer), nil
+		return describePlannedDrains(ctx, cmd.ErrOrStderr(), cluster, f.request, results), nil
 	}
-	state := fsm.SchedulingName(answer.GetScheduling().GetState())
-	stopVerb, moveVerb := "Stopping", "Moving"
-	if f.request.State == musterv1.Scheduling_STATE_DRAINING && !f.noWait {
-		if err := waitDrained(ctx, cluster, host, answer.GetOperation(), cmd.ErrOrStderr()); err != nil {
-			return "", err
+	waits := f.request.State == musterv1.Scheduling_STATE_DRAINING && !f.noWait
+	if waits {
+		for _, r := range results {
+			err := waitDrained(ctx, cluster, r.Host, r.answer.GetOperation(), cmd.ErrOrStderr())
+			if err != nil {
+				return nil, err
+			}
 		}
-		state = "drained"
-		stopVerb, moveVerb = "Stopped", "Moved"
 	}
-	var stopped, moved []string
 	// With --state-dir the command uses the host's credential, which cannot read the worlds.
-	if !cmd.Flags().Changed("state-dir") {
-		stopped, moved = splitDrained(ctx, cluster, answer.GetWorlds())
+	readsWorlds := !cmd.Flags().Changed("state-dir")
+	movesEnd := time.Now().Add(moveWait)
+	for _, r := range results {
+		state := fsm.SchedulingName(r.answer.GetScheduling().GetState())
+		worlds := ""
+		if waits {
+			state = "drained"
+		}
+		switch {
+		case readsWorlds && waits:
+			worlds = describeDrainedWorlds(ctx, cluster, r.answer.GetWorlds(), movesEnd)
+		case readsWorlds:
+			worlds = describeDrainingWorlds(ctx, cluster, r.answer.GetWorlds())
+		}
+		lines = append(lines, f.hostSentence(r.Host, state)+worlds)
 	}
-	text := f.hostSentence(host, state)
-	if len(stopped) > 0 {
-		text += fmt.Sprintf(" %s: %s.", stopVerb, strings.Join(stopped, ", "))
-	}
-	if len(moved) > 0 {
-		text += fmt.Sprintf(" %s: %s.", moveVerb, strings.Join(moved, ", "))
-	}
-	return text, nil
+	return lines, nil
 }
 
 // hostSentence describes the new state of a host, or that of its GPUs if --gpu is given.
@@ -241,31 +278,6 @@ func (f *scheduleFlags) hostSentence(host, state string) string {
 		gpuState = "out"
 	}
 	return fmt.Sprintf("Host %s has GPU %s %s.", host, gpus, gpuState)
-}
-
-// splitDrained divides the worlds of a drained host. Worlds with a restart policy move to other
-// hosts, and the rest are stopped. It ignores errors, since the drain has succeeded.
-func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string) (stopped, moved []string) {
-	if len(worlds) == 0 {
-		return nil, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	view, _ := cluster.View(ctx, &musterv1.ViewRequest{Worlds: worlds, OmitProcs: true, IncludeEnded: true})
-	latest := map[string]*musterv1.WorldView{}
-	for _, w := range view.GetWorlds() {
-		if w.GetGeneration() > latest[w.GetWorld()].GetGeneration() {
-			latest[w.GetWorld()] = w
-		}
-	}
-	for _, name := range worlds {
-		if latest[name].GetSpec().GetRestart() != nil {
-			moved = append(moved, name)
-		} else {
-			stopped = append(stopped, name)
-		}
-	}
-	return stopped, moved
 }
 
 // waitDrained waits until the host runs no world, not even one that was stopping before the drain,

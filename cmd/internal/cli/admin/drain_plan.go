@@ -3,7 +3,9 @@ package admin
 import (
 	"context"
 	"fmt"
+	"io"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,6 +25,7 @@ func addByAndStateDir(c *base.Globals, cmd *cobra.Command, req *musterv1.Schedul
 
 With --by, the command cordons the host and returns immediately. The drain starts after the
 specified time, unless you cancel it with uncordon or cordon. Until then, all jobs keep running.
+The command names the jobs that the drain will stop, or requeue without a checkpoint.
 
 A job that has a restart policy and reports its checkpoints is moved right after a checkpoint. It
 moves after its next checkpoint if other hosts have capacity, and otherwise after its last
@@ -82,6 +85,33 @@ func ownHost(c *base.Globals, cmd *cobra.Command) (name string, err error) {
 		return nil
 	})
 	return name, err
+}
+
+// describePlannedDrains returns a line for each host of drain --by, with the worlds that its drain
+// will end.
+func describePlannedDrains(
+	ctx context.Context, warnings io.Writer, cluster *client.Cluster, req *musterv1.ScheduleHostRequest, results []*scheduled,
+) (lines []string) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	for some := range slices.Chunk(results, maxNamesInRequest) {
+		var names []string
+		for _, r := range some {
+			names = append(names, r.Host)
+		}
+		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: names})
+		if err != nil {
+			parse.Warn(warnings, fmt.Sprintf("cannot list the jobs that the drain will end: %v; see 'muster jobs --all'", err))
+		}
+		views := map[string]*musterv1.HostView{}
+		for _, h := range answer.GetHosts() {
+			views[h.Name] = h
+		}
+		for _, r := range some {
+			lines = append(lines, describePlannedDrain(req, r.Host, r.answer)+describeDrainEffects(views[r.Host]))
+		}
+	}
+	return lines
 }
 
 // describePlannedDrain describes the answer to drain --by.

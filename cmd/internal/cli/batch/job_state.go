@@ -168,7 +168,19 @@ func (r *jobRow) setOutcome(o outcome) {
 const (
 	reasonNone       = "None"
 	reasonDependency = "Dependency"
+	reasonNoNodes    = "ReqNodeNotAvail"
 )
+
+// reasonDescription returns Slurm's longer form of the reason of a job; "" if there is none.
+func (r *jobRow) reasonDescription() string {
+	if r.reason == reasonNoNodes && r.job.AwaitsMaintenance {
+		return reasonNoNodes + ", Reserved for maintenance"
+	}
+	return ""
+}
+
+// fullReason returns the reason as squeue and scontrol print it.
+func (r *jobRow) fullReason() string { return cmp.Or(r.reasonDescription(), r.reason) }
 
 func obstacleOf(job *musterv1.JobSummary) musterv1.JobSummary_Obstacle {
 	return cmp.Or(job.Obstacle, guessObstacle(job.Reason))
@@ -210,6 +222,8 @@ func troubleReason(kind musterv1.Trouble_Kind) string {
 		return "SlowRank"
 	case musterv1.Trouble_KIND_CANNOT_START:
 		return "BadConstraints"
+	case musterv1.Trouble_KIND_DRAIN:
+		return "DrainPlanned"
 	}
 	return ""
 }
@@ -226,7 +240,7 @@ func shortageReason(shortage musterv1.JobSummary_Shortage) string {
 	case musterv1.JobSummary_SHORTAGE_USER_SLOTS:
 		return "QOSMaxNodePerUserLimit"
 	case musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE:
-		return "ReqNodeNotAvail"
+		return reasonNoNodes
 	}
 	return ""
 }

@@ -114,7 +114,11 @@ func (g hostGroup) reason() string {
 	if g.state().isOpen() {
 		return "none"
 	}
-	return cmp.Or(g[0].Cause, g[0].Scheduling.GetReason(), g[0].Unwell, "cordoned")
+	reason := g[0].Scheduling.GetReason()
+	if cordon := g[0].Scheduling.GetCordon(); cordon != nil { // first, since sinfo -R cuts the text
+		reason = cordon.Reason + "; " + reason
+	}
+	return cmp.Or(g[0].Cause, reason, g[0].Unwell, "cordoned")
 }
 
 // closedBy and closedAt describe the cordon or the drain of a host.

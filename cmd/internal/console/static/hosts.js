@@ -26,7 +26,8 @@ const memory = ({ usedMemoryBytes, spec }) => spec?.memoryBytes && `${usedMemory
 const measured = ({ measuredMemoryBytes }) => measuredMemoryBytes && bytes(measuredMemoryBytes);
 /** @param {Host} host */
 const problem = host => host.cause ?? host.unwell ?? [
-  host.scheduling?.state && host.scheduling.reason, ...gpusOut(host).slice(0, 2).map(g => `GPU ${g.gpu?.device} is out: ${plain(g.whyOut)}`),
+  host.scheduling?.state && host.scheduling.reason, host.scheduling?.cordon && `cordoned: ${host.scheduling.cordon.reason}`,
+  ...gpusOut(host).slice(0, 2).map(g => `GPU ${g.gpu?.device} is out: ${plain(g.whyOut)}`),
   host.expectedGpus && `it has fewer GPUs than before: ${host.spec?.devices?.length ?? 0} of ${host.expectedGpus}`,
   host.slowJobs && `it ran the slow rank of ${plural(host.slowJobs, "job")} within a week`,
 ].filter(Boolean).join("; ");

@@ -58,6 +58,7 @@ export const TROUBLE = {
   KIND_CRASH_LOOP: look("hurt", "half", "Keeps restarting"),
   KIND_SLOW: look("hurt", "clock", "Slow"),
   KIND_CANNOT_START: look("hurt", "ring", "Cannot start"),
+  KIND_DRAIN: look("hurt", "clock", "Drain planned"),
 };
 
 /** Trouble takes the place of the status: a hung job is Live too. @param {{status?: Status, trouble?: Trouble}} job */

@@ -43,7 +43,7 @@ func TestBlame_HostCannotStart(t *testing.T) {
 }
 
 // TestBlame_RefusedWorldHoldsNoPort: a host returns although the world that it has refused got its
-// only port. After the drain of that host, the world is named as moved.
+// only port. After the drain of that host, the world has no other host to move to.
 func TestBlame_RefusedWorldHoldsNoPort(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
@@ -58,7 +58,7 @@ func TestBlame_RefusedWorldHoldsNoPort(t *testing.T) {
 	c.wait(t, 0, "w", "live")
 
 	out := c.succeeds("drain", "machine-a")
-	require.Equal(t, "Host machine-a is drained. Moved: w.\n", out)
+	require.Equal(t, "Host machine-a is drained. Requeued: w.\n", out)
 	require.Zero(t, agent.Stop())
 }
 
