@@ -440,16 +440,25 @@ func (s *State) permitControl(r Rights, verb, world string) *musterv1.Refusal {
 // permitScheduleHost lets an operator open or close the hosts that it covers, and a host drain
 // itself. The operator of a team sees shared hosts, but does not cover them.
 func (s *State) permitScheduleHost(r Rights, q *musterv1.ScheduleHostRequest) *musterv1.Refusal {
-	h := s.pool.byName[q.GetHost()]
+	for _, name := range s.scheduledNames(q) {
+		if refusal := s.permitScheduleOneHost(r, name, q); refusal != nil {
+			return refusal
+		}
+	}
+	return nil
+}
+
+func (s *State) permitScheduleOneHost(r Rights, name string, q *musterv1.ScheduleHostRequest) *musterv1.Refusal {
+	h := s.pool.byName[name]
 	if s.drainsItself(r, h, q) {
 		return nil
 	}
 	isOperator := r.hasRole(roleOperator)
 	if h != nil && isOperator && !r.seesHost(h) {
-		return refuseNoHost(q.GetHost()).GetRefusal()
+		return refuseNoHost(name).GetRefusal()
 	}
 	isUnknownOrCovered := h == nil || r.covers(h.rec.Team)
-	return r.permitIf(isOperator && isUnknownOrCovered, "open or close host "+q.GetHost(), roleOperator)
+	return r.permitIf(isOperator && isUnknownOrCovered, "open or close host "+name, roleOperator)
 }
 
 // Members.

@@ -64,6 +64,10 @@ func (s *State) cordonByRule(h *host, reason string) {
 		next.DrainByNs = max(atNs-s.core.ClockNs, 1)
 		next.DrainGraceNs = h.rec.Scheduling.DrainGraceNs
 		next.IsOutOfService = true
+		if s.follows(cordonsKeepTheirReason) {
+			next.Reason, next.Caller = h.rec.Scheduling.Reason, h.rec.Scheduling.Caller
+			next.Cordon = &musterv1.Scheduling_Cordon{Reason: clip(reason)}
+		}
 	}
 	s.putScheduling(h, next)
 }

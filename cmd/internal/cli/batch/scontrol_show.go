@@ -272,6 +272,7 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 		"host": r.batchHost(), "submithost": cmp.Or(r.batch().SubmitHost, null),
 		"gpus": r.gresPerNode(), "remark": r.comment(),
 		"array": "", "shares": "",
+		"reason": strings.ReplaceAll(r.fullReason(), " ", "_"), // spaces separate the fields
 	}
 	if r.indexes != nil {
 		values["array"] = fmt.Sprintf("ArrayJobId=%d ArrayTaskId=%s ", r.job.Generation, r.taskID())

@@ -49,7 +49,7 @@ func queueFields() fieldTable[*jobRow] {
 
 		textual("T", "state", "STATE", plain, func(r *jobRow) string { return r.state.name }),
 		textual("t", "statecompact", "ST", plain, func(r *jobRow) string { return r.state.short }),
-		textual("r", "reason", "REASON", plain, func(r *jobRow) string { return r.reason }),
+		textual("r", "reason", "REASON", plain, (*jobRow).fullReason),
 		textual("R", "reasonlist", "NODELIST(REASON)", isUncut, (*jobRow).nodesOrReason),
 		textual("E", "dependency", "DEPENDENCY", isDetail|isDependency, func(r *jobRow) string { return cmp.Or(r.dependency, null) }),
 		counted("Q", "prioritylong", "PRIORITY", isDetail, (*jobRow).priority),
@@ -196,7 +196,7 @@ func (r *jobRow) batchHost() string {
 func (r *jobRow) nodesOrReason() string {
 	switch r.state {
 	case statePending, stateFailed, stateTimeout, stateOutOfMemory:
-		return "(" + r.reason + ")"
+		return "(" + r.fullReason() + ")"
 	}
 	return r.nodeList
 }
