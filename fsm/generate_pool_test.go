@@ -204,6 +204,11 @@ func (g *generator) askForBatch(spec *musterv1.WorldSpec) {
 		spec.Exec = &musterv1.Exec{Program: "script", Steps: true}
 		spec.ProcsPerHost, spec.OnFailure, spec.Requeue = 1, 0, true
 		spec.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL}
+		if g.State.MachineVersion() >= 7 {
+			allMemory := g.drawsNewRule(2) && !spec.WholeHosts
+			rates := &musterv1.NodeRates{LeastCpus: 1, TakesDefaultCpus: true, TakesDefaultMemory: !allMemory}
+			spec.Resources = &musterv1.Resources{MilliCpus: 1000, AllMemory: allMemory, NodeRates: rates}
+		}
 	}
 }
 

@@ -9,10 +9,14 @@ import musterv1 "muster/proto/muster/v1"
 // For example, a drain is due in 48 hours. A job with a limit of 47 hours starts within the next
 // hour, or else waits for other hosts. A job without a limit waits at once.
 //
+// PoolHost.Takes is the one test of whether a world may start on a host at a given time. The rules
+// check plans with it. The scheduler uses it to place, reserve, preempt and recall loans, and
+// sbatch to choose the number of nodes.
+//
 // Backfill never opens a host that is out of service. A plan for a host that is cordoned without
 // one has no backfill. A failed check or too many failures end the backfill, and the plan stays.
 //
-// Script: drain_backfill.txt.
+// Scripts: drain_backfill.txt and drain_backfill_preempt.txt.
 
 // backfills reports whether h has a planned drain with backfill.
 func (h *host) backfills() bool { return h.rec.Scheduling.GetBackfill() }
@@ -39,8 +43,20 @@ func (h *host) backfillEndNs() int64 {
 
 // takesAsBackfill reports whether w may start on h at present, although h is cordoned.
 func (s *State) takesAsBackfill(h *host, w *world) bool {
-	endNs := h.backfillEndNs()
-	return endNs != 0 && s.endsBy(w, endNs-GrantedGrace(w.rec, s.core.Settings))
+	limitNs := w.rec.Spec.GetTimeLimitNs()
+	if limitNs == 0 {
+		return false
+	}
+	// The scheduler adds pauses and a margin (LengthOf), so a plan that arrives late still fits.
+	lengthNs := limitNs - TimeUsed(w.rec, s.core.ClockNs) + GrantedGrace(w.rec, s.core.Settings)
+	cordoned := PoolHost{BackfillEndNs: h.backfillEndNs()}
+	return cordoned.Takes(s.core.ClockNs, lengthNs)
+}
+
+// Takes reports whether a world may start on the host at a time, and keep it for some length. It
+// reads only Open and BackfillEndNs.
+func (h *PoolHost) Takes(startNs, lengthNs int64) bool {
+	return h.Open || (h.BackfillEndNs != 0 && lengthNs <= h.BackfillEndNs-startNs)
 }
 
 // isOutOfService reports whether h is closed for another reason than a planned drain. A new plan

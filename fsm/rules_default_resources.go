@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"iter"
 
 	"google.golang.org/protobuf/proto"
 
@@ -16,16 +17,19 @@ import (
 //	memory   the rank has GPUs   its GPUs times default-memory-per-gpu
 //	memory   any rank            its CPUs times default-memory-per-cpu; a rank without CPUs has one
 //
-// A rank that names no GPUs counts as having one if its slot would bring one on any suitable host.
 // For example, with 8 CPUs per GPU and 4 GiB per CPU, a rank with 2 GPUs gets 16 CPUs and 64 GiB.
+//
+// A rank that names no GPUs may get one with its slot, so it counts as having one. The exception is
+// a pool whose suitable hosts bring no GPUs, and can hold the world. There the rank counts as
+// having none, and gets none on a host that joins later. So no GPU comes with the wrong defaults.
 //
 // The values are written into the spec at the submission, with a mark. So a changed default affects
 // only later jobs, a repeated request still matches, and `again` gets the defaults of its own time.
 //
-// Worlds on whole or reserved hosts share nothing, and get no defaults. Batch jobs get none here,
-// since their clients choose the number of nodes by the resources, and so apply the defaults first.
+// Worlds on whole or reserved hosts share nothing, and get no defaults. The client of a batch job
+// applies them itself, and rules_node_rates.go renews them.
 //
-// Script: team_defaults.txt.
+// Scripts: team_defaults.txt and team_defaults_late_gpus.txt.
 
 const milliPerCPU = 1000
 
@@ -68,6 +72,37 @@ func WithDefaultResources(spec *musterv1.WorldSpec, limits *musterv1.TeamLimits,
 	return withResources(spec, r)
 }
 
+// WithDefaultsInPool is WithDefaultResources for a cluster whose slots bring GPUs. hosts yields the
+// hosts whose names the spec allows, each with the number of equal hosts for which it stands.
+func WithDefaultsInPool(spec *musterv1.WorldSpec, limits *musterv1.TeamLimits, team string, hosts iter.Seq2[*musterv1.HostView, int]) *musterv1.WorldSpec {
+	spec = withResources(spec, namedResources(spec))
+	withGPU, withoutGPU := WithDefaultResources(spec, limits, true), WithDefaultResources(spec, limits, false)
+	if proto.Equal(withGPU.Resources, withoutGPU.Resources) {
+		return withGPU
+	}
+	r := &musterv1.Resources{Gpus: new(uint32(0)), HasDefaultGpus: true}
+	proto.Merge(r, withoutGPU.Resources)
+	withoutGPU = withResources(spec, r)
+
+	asks := DemandOf(&musterv1.WorldRecord{Spec: withoutGPU, Team: team})
+	hostsWithGPUs, ranksOnOthers := 0, 0
+	for h, count := range hosts {
+		_, suits := asks.Suits(&musterv1.HostRecord{Team: h.Team, Spec: h.Spec}, h.Labels)
+		switch {
+		case !suits || len(h.Spec.Worlds) > 0:
+		case hasSlotGPUs(h.Spec):
+			hostsWithGPUs += count
+		default:
+			ranksOnOthers += count * RoomOf(h.Spec).Fit(asks.Each)
+		}
+	}
+	leastRanks := cmp.Or(spec.Elastic.GetMinProcs(), Size(spec), 1)
+	if hostsWithGPUs == 0 && ranksOnOthers >= int(leastRanks) {
+		return withoutGPU
+	}
+	return withGPU
+}
+
 // BringsSlotGPU reports whether a host suits a spec of a team, and has one GPU for each slot.
 // It ignores the host's name. The setting unrequested-devices decides whether ranks get the GPUs.
 func BringsSlotGPU(host *musterv1.HostRecord, labels []*musterv1.Label, spec *musterv1.WorldSpec, team string) bool {
@@ -90,12 +125,18 @@ func namedResources(spec *musterv1.WorldSpec) *musterv1.Resources {
 	if r.HasDefaultMemory {
 		r.MemoryBytes, r.HasDefaultMemory = 0, false
 	}
+	if r.HasDefaultGpus {
+		r.Gpus, r.HasDefaultGpus = nil, false
+	}
 	return r
+}
+
+func hasDefaults(r *musterv1.Resources) bool {
+	return r.GetHasDefaultCpus() || r.GetHasDefaultMemory() || r.GetHasDefaultGpus()
 }
 
 // withResources returns a spec with the resources r, which differ from its own only in defaults.
 func withResources(spec *musterv1.WorldSpec, r *musterv1.Resources) *musterv1.WorldSpec {
-	hasDefaults := func(r *musterv1.Resources) bool { return r.GetHasDefaultCpus() || r.GetHasDefaultMemory() }
 	if !hasDefaults(r) && !hasDefaults(spec.Resources) {
 		return spec
 	}
@@ -110,13 +151,44 @@ func withResources(spec *musterv1.WorldSpec, r *musterv1.Resources) *musterv1.Wo
 // withDefaultResources returns the spec of a new world or role with the present defaults of a team.
 func (s *State) withDefaultResources(spec *musterv1.WorldSpec, team string) *musterv1.WorldSpec {
 	limits := s.limitsOf(team)
-	mayChange := HasDefaultResources(limits) || spec.GetResources().GetHasDefaultCpus() || spec.GetResources().GetHasDefaultMemory()
+	mayChange := HasDefaultResources(limits) || hasDefaults(spec.GetResources())
 	if !mayChange || !s.follows(teamsHaveDefaultResources) {
 		return spec
 	}
-	return WithDefaultResources(spec, limits, s.slotBringsGPU(spec, team))
+	switch {
+	case !s.follows(defaultsSuitEveryKind):
+		return WithDefaultResources(spec, limits, s.slotBringsGPU(spec, team))
+	case !takesDefaultResources(spec):
+		return spec
+	case s.core.Settings.GetUnrequestedDevices() != DevicesBySlot:
+		return WithDefaultResources(spec, limits, false)
+	}
+	return WithDefaultsInPool(spec, limits, team, s.hostsAllowedBy(spec, team))
 }
 
+// hostsAllowedBy yields the hosts for WithDefaultsInPool. An avoided host has a negative count,
+// since the sample of its class includes it.
+func (s *State) hostsAllowedBy(spec *musterv1.WorldSpec, team string) iter.Seq2[*musterv1.HostView, int] {
+	w := &world{rec: &musterv1.WorldRecord{Spec: spec, Team: team}}
+	viewOf := func(h *host) *musterv1.HostView {
+		return &musterv1.HostView{Team: h.rec.Team, Spec: h.rec.Spec, Labels: h.labels}
+	}
+	return func(yield func(*musterv1.HostView, int) bool) {
+		for h, count := range s.hostsToCount(w) {
+			if !yield(viewOf(h), count) {
+				return
+			}
+		}
+		for _, h := range s.hostsAvoidedByName(w) {
+			if !yield(viewOf(h), -1) {
+				return
+			}
+		}
+	}
+}
+
+// slotBringsGPU decides under the rules before defaultsSuitEveryKind whether a rank counts as
+// having a GPU.
 func (s *State) slotBringsGPU(spec *musterv1.WorldSpec, team string) bool {
 	if !takesGPUsOfSlots(spec) || s.core.Settings.GetUnrequestedDevices() != DevicesBySlot {
 		return false
@@ -147,6 +219,9 @@ func (s *State) withDefaultsOf(stored, spec *musterv1.WorldSpec) *musterv1.World
 	}
 	if r.MemoryBytes == 0 && got.GetHasDefaultMemory() {
 		r.MemoryBytes, r.HasDefaultMemory = got.MemoryBytes, true
+	}
+	if r.Gpus == nil && got.GetHasDefaultGpus() {
+		r.Gpus, r.HasDefaultGpus = new(uint32(0)), true
 	}
 	return withResources(spec, r)
 }

@@ -193,6 +193,7 @@ func (s *State) jobSpecToRepeat(j *job) *musterv1.JobSpec {
 			spec.Roles[i].World.Priority = priority
 		}
 	}
+	s.renewRatesOfRoles(spec, j.rec.Team)
 	return spec
 }
 

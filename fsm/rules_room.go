@@ -23,13 +23,16 @@ import (
 //  3. The unused room of the host covers the room of the ranks (Demand.EachOn, Room.Covers).
 //     A world with whole hosts needs all of it (rules_host_choice.go).
 //
+// A node of a batch job may ask for all memory (Resources.all_memory). It then needs the memory
+// that its host offers, so it shares the host only with ranks that reserve none.
+//
 // The room of a host is the offer of its agent (RoomOf), with two corrections. A host with GPUs may
 // have an allowance: further slots for ranks without GPUs. And a host withholds the GPUs that are
 // out, as well as the slots and devices of its survivors (see noteSurvivors).
 //
 // These scripts in testdata show the rules: hosts_room.txt, gpus_unrequested.txt, hosts_same.txt,
-// hosts_reserved.txt, hosts_features.txt, hosts_signal_to.txt, hosts_allowance.txt and
-// preempt_lost_device.txt.
+// hosts_reserved.txt, hosts_features.txt, hosts_signal_to.txt, hosts_allowance.txt,
+// hosts_all_memory.txt and preempt_lost_device.txt.
 
 // Room is an amount of each resource that hosts offer. Memory is in bytes.
 type Room struct{ Slots, GPUs, MilliCPUs, Memory int64 }
@@ -118,6 +121,7 @@ type Demand struct {
 	Team string
 
 	wholeHosts    bool
+	allMemory     bool
 	only, avoided []string // names of hosts, sorted; see AllowsHost
 }
 
@@ -133,6 +137,7 @@ func DemandOf(rec *musterv1.WorldRecord) Demand {
 		Same:        spec.GetSame(),
 		Team:        rec.Team,
 		wholeHosts:  spec.GetWholeHosts(),
+		allMemory:   spec.GetResources().GetAllMemory(),
 		only:        onlyHostsOf(rec),
 		avoided:     spec.GetAvoidHosts(),
 	}
@@ -155,6 +160,9 @@ func (d *Demand) EachOn(host *musterv1.HostSpec) Room {
 	if d.SlotGPUs && hasSlotGPUs(host) {
 		each.GPUs = 1
 	}
+	if d.allMemory {
+		each.Memory = int64(host.GetMemoryBytes())
+	}
 	return each
 }
 
@@ -169,6 +177,7 @@ func roomOfPlace(w *musterv1.WorldRecord, p *musterv1.PlaceRecord) Room {
 	from, to := RanksOf(w, p.Place)
 	room := roomOfRank(w.Spec).Times(int(to - from))
 	room.GPUs = int64(len(p.Devices)) // the spec lacks the GPUs that come with slots
+	room.Memory = max(room.Memory, int64(p.MemoryBytes))
 	return room
 }
 

@@ -449,6 +449,7 @@ func (s *State) runAgain(name string, generation uint64, logins []*musterv1.Imag
 		return out
 	}
 	u := &musterv1.UpsertWorldRequest{Spec: s.specToRepeat(old), Labels: old.Labels, ReplaceEnded: true}
+	u.Labels = s.renewNodeRates(u.Spec, u.Labels, old.Team)
 	u.Submitter = old.Totals.GetSubmitter()
 	if out := s.renewWorldLogin(u.Spec, old, logins); out != nil {
 		return out

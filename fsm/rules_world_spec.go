@@ -212,6 +212,11 @@ func checkResources(spec *musterv1.WorldSpec) *musterv1.Outcome {
 		return refuseField(invalid, "spec.resources.gpus", "%d: at most %d", resources.GetGpus(), maxDevices)
 	case resources.GetMilliCpus() > MaxMilliCPUs || resources.GetMemoryBytes() > MaxMemory:
 		return refuseField(invalid, "spec.resources", "%s", tooManyResources)
+	case resources.GetAllMemory() && (resources.MemoryBytes != 0 || spec.WholeHosts || !spec.Exec.Steps):
+		return refuseField(contradicts, "spec.resources.all_memory",
+			"it is only for batch jobs, and excludes memory_bytes and whole_hosts: remove it")
+	case resources.GetAllMemory() && (resources.NodeRates.GetTakesDefaultMemory() || resources.NodeRates.GetMibPerCpu() != 0):
+		return refuseField(contradicts, "spec.resources.node_rates", "a rate of memory excludes all_memory: remove one of them")
 	case resources.GetMaxProcesses() > MaxProcesses:
 		return refuseField(invalid, "spec.resources.max_processes",
 			"%d: at most %d", resources.GetMaxProcesses(), MaxProcesses)

@@ -211,6 +211,14 @@ func (o options) askForRoom(spec *musterv1.WorldSpec) {
 			Gpus: o.given("gpus"), MilliCpus: 1000 * uint32(o.number("cpus", 0)), MemoryBytes: o.number("memory", 0) << 30,
 		}
 	}
+	if o.has("all-memory") {
+		spec.Resources.AllMemory = true
+	}
+	if o.has("rates") { // as from an sbatch whose team has no defaults
+		spec.Resources.NodeRates = &musterv1.NodeRates{
+			LeastCpus: uint32(o.number("cpus", 0)), TakesDefaultCpus: true, TakesDefaultMemory: !o.has("memory"),
+		}
+	}
 	if least, most, ok := strings.Cut(o["elastic"], ":"); ok {
 		ends := options{"min": least, "max": most}
 		spec.Elastic = &musterv1.Elastic{MinProcs: *ends.given("min"), MaxProcs: *ends.given("max"), GrowAfterNs: o.duration("grow-after")}

@@ -381,6 +381,9 @@ func (s *State) putPlace(w *world, place uint32, h *host) {
 	from, to := RanksOf(w.rec, place)
 	rec := &musterv1.PlaceRecord{World: w.rec.World, Place: place, Host: h.rec.Number, IsBackfill: h.backfills()}
 	asks := DemandOf(w.rec)
+	if asks.allMemory {
+		rec.MemoryBytes = h.rec.Spec.GetMemoryBytes()
+	}
 	if asks.wholeHosts {
 		rec.Devices = h.freeDevices()
 	} else if gpus := int64(to-from) * asks.EachOn(h.rec.Spec).GPUs; gpus > 0 {

@@ -472,6 +472,9 @@ func (l *loader) loadPlace(rec *musterv1.PlaceRecord) error {
 		return fmt.Errorf("%w: a place of a world or a host that is not in the file, or of different teams",
 			ErrStateFile)
 	}
+	if rec.MemoryBytes > MaxMemory {
+		return fmt.Errorf("%w: a place of world %q has more memory than any host", ErrStateFile, rec.World)
+	}
 	s.linkPlace(w, rec, h)
 	from, to := RanksOf(w.rec, rec.Place)
 	for rank := from; rank < to; rank++ {

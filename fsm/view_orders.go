@@ -214,15 +214,21 @@ func timeLeftOfScript(rec *musterv1.WorldRecord) *int64 {
 }
 
 // resourcesOf returns the room of each rank in a place. On a whole host, the steps of a batch
-// script share all processors, however few the job has required.
+// script share all processors, however few the job has required. With all_memory, they share the
+// memory of the place.
 func (s *State) resourcesOf(w *world, place uint32) *musterv1.Resources {
 	spec := w.rec.Spec
-	if !spec.GetExec().GetSteps() || !spec.WholeHosts || spec.Resources == nil {
+	dependsOnHost := spec.WholeHosts || spec.Resources.GetAllMemory()
+	if !spec.GetExec().GetSteps() || !dependsOnHost || spec.Resources == nil {
 		return spec.Resources
 	}
 	p, _ := w.places.Get(place)
 	all := proto.CloneOf(spec.Resources)
-	all.MilliCpus = max(all.MilliCpus, s.hostAt(p.Host).rec.Spec.GetMilliCpus())
+	if spec.WholeHosts {
+		all.MilliCpus = max(all.MilliCpus, s.hostAt(p.Host).rec.Spec.GetMilliCpus())
+	} else {
+		all.MemoryBytes = p.MemoryBytes
+	}
 	return all
 }
 

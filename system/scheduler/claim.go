@@ -19,9 +19,10 @@ import (
 //	all victims have gone            it places the world in the claimed room
 //	otherwise                        the world waits for its victims
 //
-// A claim is valid while the world wants the same places, their hosts suit it, and hosts and team
-// will have the room. Reservations count on the sequel of a valid claim: its victims end, and then
-// its world runs. The end of this file computes when a victim is gone.
+// A claim is valid while the world wants the same places, their hosts suit it and will take it
+// (drains.go), and hosts and team will have the room. Reservations count on the sequel of a valid
+// claim: its victims end, and then its world runs. The end of this file computes when a victim is
+// gone.
 //
 // Tests: TestVictims_ThatSaveComeFirstAndKeepTheRoomMeanwhile,
 // TestVictims_AreSparedIfOtherRoomAppears. Scripts in fsm/testdata: preempt_withdrawn.txt,
@@ -83,7 +84,7 @@ func (p *pass) victimsByPreemptor() map[uint64][]*world {
 // readClaim returns the claim of w. Its layout is nil if the claim is no longer valid.
 func (p *pass) readClaim(w *world, victims []*world) claim {
 	l := p.claimedLayout(w)
-	if l == nil {
+	if l == nil || p.claimMissesDrain(w, l, victims) {
 		return claim{victims: victims}
 	}
 	kept, hasRoom := p.measureClaim(w, l, victims)

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"muster/fsm"
@@ -15,9 +16,16 @@ import (
 // number is part of the keys by which worlds share a choice and a verdict.
 //
 // The members of a gang start together, and are treated as if each had the length of the longest.
-// A reservation uses such a host only if the world would end in time after its reserved start.
 //
-// Script in fsm/testdata: drain_backfill.txt.
+// A world that waits for others starts later. So a reservation, a prospect and a preemption use
+// such a host only if the world would still end in time after those others have gone. A lender
+// recalls loans only for its reservation. A claim is withdrawn if a drain that is planned later
+// would keep its world out, unless all its victims are stopping already.
+//
+// Scripts in fsm/testdata: drain_backfill.txt, drain_backfill_preempt.txt.
+
+// startLeadNs is added to a start that a pass foresees, since the commands for it take time.
+const startLeadNs = int64(time.Second)
 
 // drains has what a pass knows about hosts with backfill.
 type drains struct {
@@ -48,43 +56,110 @@ func (p *pass) noteDrains(pool *Pool) {
 	}
 }
 
-// endIfStarted returns when w would end if it got hosts at present.
-func (p *pass) endIfStarted(w *world) int64 {
-	endNs := w.endFrom(p.nowNs)
-	ofGangNs := p.drains.gangLengths[w.Record.GetGang()]
-	if ofGangNs == never {
+// lengthFrom returns how long w would keep the hosts that it gets at a time.
+func (p *pass) lengthFrom(w *world, startNs int64) int64 {
+	if w.lengthNs == never {
 		return never
 	}
-	return max(endNs, p.nowNs+ofGangNs)
+	return max(w.endFrom(startNs)-startNs, p.drains.gangLengths[w.Record.GetGang()])
 }
 
-// missedDrains returns how many deadlines would pass before w ends.
+// missedDrains returns how many deadlines would pass before w ends, if it started at present.
 func (p *pass) missedDrains(w *world) int {
 	if len(p.drains.deadlines) == 0 {
 		return 0
 	}
-	missed, _ := slices.BinarySearch(p.drains.deadlines, p.endIfStarted(w))
-	return missed
+	lengthNs := p.lengthFrom(w, p.nowNs)
+	return sort.Search(len(p.drains.deadlines), func(i int) bool {
+		h := fsm.PoolHost{BackfillEndNs: p.drains.deadlines[i]}
+		return h.Takes(p.nowNs, lengthNs)
+	})
 }
 
-// isOpenTo reports whether a host takes places of w.
-func (p *pass) isOpenTo(w *world, n *node) bool {
-	return n.Open || (n.BackfillEndNs != 0 && p.endIfStarted(w) <= n.BackfillEndNs)
+// isOpenTo reports whether a host takes places of w at present.
+func (p *pass) isOpenTo(w *world, n *node) bool { return p.isOpenAt(w, n, p.nowNs) }
+
+// isOpenAt reports whether a host takes places of w at a time.
+func (p *pass) isOpenAt(w *world, n *node, startNs int64) bool {
+	if n.BackfillEndNs == 0 { // this spares most hosts the length
+		return n.Open
+	}
+	return n.Takes(startNs, p.lengthFrom(w, startNs))
 }
 
-// withoutMissedDrains returns the hosts on which w could start at the time of a reservation. ok is
-// false if the reservation needs no other host, or is nil.
-func withoutMissedDrains(w *world, r *reservation, hosts []feasibleHost) (_ []feasibleHost, ok bool) {
-	if r == nil || r.atNs == never {
-		return nil, false
+// missesDrain reports whether a planned drain keeps w from a layout at a time.
+func (p *pass) missesDrain(w *world, l *layout, startNs int64) (misses bool) {
+	if len(p.drains.deadlines) == 0 {
+		return false
 	}
-	isMissed := func(n *node) bool { return n.BackfillEndNs != 0 && n.BackfillEndNs < w.endFrom(r.atNs) }
-	r.layout.eachPlace(w, func(n *node, _ fsm.Room) { ok = ok || isMissed(n) })
-	if !ok {
-		return nil, false
+	l.eachPlace(w, func(n *node, _ fsm.Room) {
+		misses = misses || (n.BackfillEndNs != 0 && !p.isOpenAt(w, n, startNs))
+	})
+	return misses
+}
+
+// earliestOpenRoom is earliestRoom, but only on hosts that still take the world when its room is
+// free. It also returns the hosts of q, without those that it has found to close too soon.
+func (p *pass) earliestOpenRoom(q search, worlds []*world, fromNs int64, allows func([]*world) bool) (*reservation, []feasibleHost) {
+	for {
+		r := p.earliestRoom(q, worlds, fromNs, allows)
+		if r == nil || r.atNs == never {
+			return r, q.hosts
+		}
+		startNs := r.atNs + startLeadNs
+		if !p.missesDrain(q.w, r.layout, startNs) {
+			return r, q.hosts
+		}
+		isClosed := func(h feasibleHost) bool { return !p.isOpenAt(q.w, h.node, startNs) }
+		open := slices.DeleteFunc(slices.Clone(q.hosts), isClosed)
+		if len(open) == len(q.hosts) { // the drain is that of a host which is reserved for the world
+			return nil, q.hosts
+		}
+		q.hosts = open
 	}
-	left := slices.DeleteFunc(slices.Clone(hosts), func(h feasibleHost) bool { return isMissed(h.node) })
-	return left, len(left) < len(hosts)
+}
+
+// findTimelyVictims is findVictims, but only for a layout whose hosts still take the world when
+// the victims have gone. If the best victims are too slow, it tries each deadline in turn, with
+// the hosts that are open until then and the candidates that would be gone in time. Last it tries
+// the hosts without a planned drain.
+func (s *victimSearch) findTimelyVictims(e *eligible) (victims []*world, l *layout) {
+	w, hosts := s.q.w, s.q.hosts
+	isTimely := func() bool {
+		_, goneNs := s.preemptionTimes(victims)
+		return !s.missesDrain(w, l, goneNs+startLeadNs)
+	}
+	victims, l = s.findVictims(e)
+	if l == nil || isTimely() {
+		return victims, l
+	}
+	s.hasMissedDrain = true
+	for _, deadlineNs := range slices.Concat(s.drains.deadlines[s.missedDrains(w):], []int64{never}) {
+		closesEarlier := func(h feasibleHost) bool { return !h.Open && h.BackfillEndNs < deadlineNs }
+		s.q.hosts = slices.DeleteFunc(slices.Clone(hosts), closesEarlier)
+		s.deadlineNs = deadlineNs
+		victims, l = s.findVictims(e)
+		if l != nil && isTimely() {
+			return victims, l
+		}
+	}
+	return nil, nil
+}
+
+// isTooSlow reports whether the world would miss the deadline of the search if it waited for v.
+func (s *victimSearch) isTooSlow(v *world) bool {
+	if s.deadlineNs == never {
+		return false
+	}
+	startNs := s.goneNs(v) + startLeadNs
+	h := fsm.PoolHost{BackfillEndNs: s.deadlineNs}
+	return !h.Takes(startNs, s.lengthFrom(s.q.w, startNs))
+}
+
+// claimMissesDrain reports whether a victim that still runs would be stopped in vain for a claim.
+func (p *pass) claimMissesDrain(w *world, l *layout, victims []*world) bool {
+	stillRuns := func(v *world) bool { return v.GoneByNs == 0 }
+	return slices.ContainsFunc(victims, stillRuns) && p.missesDrain(w, l, p.reasonForVictims(victims).startsNs)
 }
 
 // whyDrainsExclude explains that w would outlast hosts with backfill; empty if it would not.

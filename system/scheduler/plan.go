@@ -294,6 +294,9 @@ type verdict struct {
 	cannotPreempt, noneGivesWay bool
 	noJobGivesWay               bool
 	cannotReserve               [2]bool // before and after reserve-after
+	// tooLongNs is the least length with which a world would have missed a drain after its victims
+	// had gone; 0 if there was none.
+	tooLongNs int64
 	// everFits is whether the worlds fit in idle hosts, and idleRanks is how many of their ranks do.
 	// Each is nil until it is needed.
 	everFits  *bool

@@ -16,7 +16,7 @@ import (
 //
 //	earlier prospects change the world's standing with its quota    nothing
 //	time limits make room before any candidate could be gone        a prospect (prospect.go)
-//	no set of victims makes room                                    nothing
+//	no set of victims makes room in time for a drain (drains.go)    nothing
 //	time limits make room before the chosen victims would be gone   a prospect
 //	all chosen victims are ending anyway                            nothing
 //	the world's caller gives up before the victims would be gone    nothing
@@ -45,6 +45,10 @@ type victimSearch struct {
 	team  *team
 	need  fsm.Room // see likelyNeed
 	endNs int64    // when the world ends if it first waits for victims
+
+	// These belong to findTimelyVictims.
+	deadlineNs     int64 // the world must have ended by then; may be never
+	hasMissedDrain bool  // the best victims were too slow
 }
 
 // preempt makes room for a world that waits for a reason, if it then fits. It returns the
@@ -53,6 +57,8 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) (*preemption, *reserva
 	hasLoans := len(p.loansOf(w)) > 0
 	switch {
 	case v.cannotPreempt && !hasLoans: // an earlier world of its kind has tried
+		return nil, nil
+	case v.tooLongNs != 0 && w.lengthNs >= v.tooLongNs && !hasLoans:
 		return nil, nil
 	case why.limit.IsQuota: // only worlds that are not preemptible count toward that limit
 		return nil, nil
@@ -87,6 +93,10 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) (*preemption, *reserva
 		p.addPreempt(p.preemptMessage(w, l, victims))
 		return &preemption{victims, l}, nil
 	}
+	if prospect == nil && s.hasMissedDrain { // a shorter world of its kind may still succeed
+		v.cannotPreempt, v.tooLongNs = false, w.lengthNs
+		why.victimsAreTooSlow = true
+	}
 	if prospect == nil && len(p.reservations) > 0 {
 		why.victimsAreReserved = !p.fits(search{w: w, hosts: s.q.hosts, room: p.openTo(w, e.view, s.endNs)})
 	}
@@ -105,7 +115,7 @@ func (p *pass) newVictimSearch(w *world, t *team, hasLoans bool) victimSearch {
 	if hasLoans && by.standing != wouldBorrow {
 		by.lender = w
 	}
-	return victimSearch{pass: p, preemptor: by, team: t, need: need, endNs: w.endFrom(p.candidates.goneNs)}
+	return victimSearch{pass: p, preemptor: by, team: t, need: need, endNs: w.endFrom(p.candidates.goneNs), deadlineNs: never}
 }
 
 // likelyNeed returns the room that w needs within the limits of its team, with the GPUs that its
@@ -168,7 +178,7 @@ func (s *victimSearch) victimsOrProspect(e *eligible) (victims []*world, l *layo
 	if prospect != nil {
 		return nil, nil, prospect
 	}
-	victims, l = s.findVictims(e)
+	victims, l = s.findTimelyVictims(e)
 	if l == nil {
 		return nil, nil, nil
 	}
@@ -272,7 +282,7 @@ func (s *victimSearch) usefulCandidates(e *eligible) (old, young []*world) {
 	}
 	isUseless := func(v *world) bool {
 		switch {
-		case v == w:
+		case v == w, s.isTooSlow(v):
 			return true
 		case needsRoomInTeam && v.team == w.team:
 			return false

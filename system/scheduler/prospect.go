@@ -81,7 +81,8 @@ func (s *victimSearch) awaitEnds(worlds []*world, hosts []feasibleHost) *reserva
 	q := s.q
 	q.hosts = hosts
 	q.restraints, _ = s.restraintsToReserve(q.w)
-	return s.earliestRoom(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, s.leastNeed(q.w)) })
+	r, _ := s.earliestOpenRoom(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, s.leastNeed(q.w)) })
+	return r
 }
 
 // awaitMinRun returns a prospect of a layout whose victims the world may preempt at a time. It

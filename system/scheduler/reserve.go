@@ -177,10 +177,7 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		p.inheritLoans(w)
 	}
 	var r *reservation
-	for hosts, isNew := q.hosts, true; isNew; hosts, isNew = withoutMissedDrains(w, r, q.hosts) {
-		q.hosts = hosts
-		r = p.earliestRoom(q, p.withKnownEndsFor(w), teamNs, func([]*world) bool { return true })
-	}
+	r, q.hosts = p.earliestOpenRoom(q, p.withKnownEndsFor(w), teamNs, func([]*world) bool { return true })
 	if r == nil && isOverdue {
 		r = p.likeliestReservation(q)
 	}
@@ -393,7 +390,7 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := p.running[i]
-	endNs := w.endWith(lengthOf(w.Record, limitNs, p.settings))
+	endNs := w.endWith(fsm.LengthOf(w.Record, limitNs, p.settings))
 	binds := func(kept *reservation) bool { return kept.world.jobOf() != w.jobOf() || r.hasRival(w) }
 	for _, kept := range p.reservations {
 		if p.overstaysReservation(w, endNs, kept) && p.occupiesReservedRoom(w, kept) && binds(kept) {

@@ -154,6 +154,7 @@ type reason struct {
 	restraints restraints // with lacksRoom: not 0 if only these keep it from the free room
 
 	victimsAreReserved bool // with lacksRoom: only reservations keep it from preempting
+	victimsAreTooSlow  bool // a drain would keep it out by the time that its victims had gone
 	isNearDrains       bool // with lacksRoom: some hosts have backfill, and the state counts them as cordoned
 
 	together *gangExplanation // nil unless the world is in a gang
@@ -325,6 +326,8 @@ func (r *Result) whyLacksRoom(w *world, why *reason) string {
 		text += "the hosts that it names are busy, or too few others have room"
 	case w.isWhole:
 		text += "too few hosts are idle, and it needs whole hosts"
+	case w.hasAllMemory && why.ranks < w.ranks:
+		text += printRoom(w, why.ranks, "is free", "are free") + ", and it needs all memory of each host"
 	case why.ranks >= w.ranks:
 		text += "enough is free, but not on hosts that can take its ranks together"
 	default:
@@ -392,6 +395,9 @@ func printReservation(why *reason) (text string) {
 		text += "; reserved"
 	} else if why.victimsAreReserved {
 		text += "; the capacity of jobs that it may preempt is reserved for an earlier job"
+	}
+	if why.victimsAreTooSlow {
+		text += "; after a preemption it would not end before maintenance begins, but a shorter --time may fit"
 	}
 	if why.awaitsMinRun {
 		text += "; min-run still protects jobs that it may preempt"

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"strings"
-	"time"
 	"unique"
 
 	"muster/fsm"
@@ -19,12 +18,8 @@ import (
 // something of its own limits its choice, such as hosts that it has already.
 //
 // The end of a world is the latest time at which it has given up its hosts. Reservations and
-// backfill rely on ends, so an end includes everything that may delay it. The length of a world is
-// the sum of:
-//
-//   - the rest of its time limit,
-//   - the pauses before the restarts that it has left, as far as it keeps its hosts through them,
-//   - its grace and the stop margin.
+// backfill rely on ends, so an end includes everything that may delay it. It follows from the
+// length of the world (fsm.LengthOf).
 //
 // Ends assume that hosts answer. A stop may also wait for the lease of a silent host, but an end
 // must not grow by that when the stop begins: backfill would use the time, and delay a reservation.
@@ -53,6 +48,7 @@ type world struct {
 	hasEnd                    bool // it stops for good
 	distinct                  bool // no host may have two of its places; see deriveDemand
 	isWhole                   bool // it takes whole hosts (whole.go)
+	hasAllMemory              bool // each rank takes all memory of its host
 	// isSuspended is true while the world may get no hosts, since its job gives way or it rests (see
 	// fsm.Rests).
 	isSuspended bool
@@ -108,12 +104,13 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 		recalls:        rec.Recalls,
 		hasEnd:         rec.End != nil,
 		isWhole:        spec.GetWholeHosts(),
+		hasAllMemory:   spec.GetResources().GetAllMemory(),
 		isSuspended:    fsm.AwaitsRegrouping(rec) || rests,
 		mayBorrow:      isPreemptible,
 		generation:     rec.Generation,
 		turn:           fsm.TurnOf(rec),
 		placedNs:       rec.PlacedNs,
-		lengthNs:       lengthOf(rec, spec.GetTimeLimitNs(), settings),
+		lengthNs:       fsm.LengthOf(rec, spec.GetTimeLimitNs(), settings),
 		stopNs:         fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs(),
 		PoolWorld:      from,
 	}
@@ -156,7 +153,7 @@ func (w *world) deriveDemand() {
 		w.kind = unique.Make(kind{
 			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.perHost,
 			priority: w.priority, slotGPUs: w.demand.SlotGPUs, distinct: spec.DistinctHosts,
-			preemptible: spec.Preemptible, whole: w.isWhole,
+			preemptible: spec.Preemptible, whole: w.isWhole, allMemory: w.hasAllMemory,
 		})
 		hasOwnAdvice := spec.Elastic != nil || spec.Exec.GetDevicesPerProc() > 0 || spec.ProcsPerHost > fsm.Size(spec)
 		hasOwnObstacle := w.isPaused || w.isSuspended || len(w.Suspects.Hosts) > 0 || spec.Exec.GetMasterPort() != 0
@@ -176,7 +173,7 @@ type kind struct {
 	perHost                         uint32
 	priority                        int32
 	slotGPUs, distinct, preemptible bool
-	whole                           bool
+	whole, allMemory                bool
 }
 
 // isPlain reports whether w has a kind.
@@ -207,57 +204,14 @@ func (w *world) need() fsm.Room {
 
 // eachOn returns the room of one rank on a host. It only reads the host's record if it must.
 func (w *world) eachOn(n *node) fsm.Room {
-	if !w.demand.SlotGPUs {
+	if !w.demand.SlotGPUs && !w.hasAllMemory {
 		return w.demand.Each
 	}
 	return w.demand.EachOn(n.Record.Spec)
 }
 
-const (
-	// never is the end of a world without a time limit.
-	never = math.MaxInt64
-	// mostPausesNs bounds the pauses that are expected of a world, so that sums do not overflow.
-	mostPausesNs = int64(365 * 24 * time.Hour)
-)
-
-// lengthOf returns how long a world with some time limit may keep its hosts, from the start of its
-// present or next run.
-func lengthOf(rec *musterv1.WorldRecord, limitNs int64, settings *musterv1.Settings) int64 {
-	if limitNs == 0 {
-		return never
-	}
-	pausesNs := restartPausesOf(rec)
-	// With max-grace, a world keeps its hosts through only so much of its pauses.
-	if maxGraceNs, ok := fsm.MaxGrace(settings); ok && !fsm.OnlyReserved(rec.Spec) {
-		allowedNs := fsm.PausesLeft(rec, maxGraceNs, limitNs)
-		if rec.IdleSinceNs != 0 && rec.PausedUntilNs != 0 { // the present pause counts too
-			allowedNs -= rec.PausedUntilNs - rec.IdleSinceNs
-		}
-		pausesNs = min(pausesNs, max(allowedNs, 0))
-	}
-	runNs := max(limitNs-rec.RanNs, 0)
-	stopNs := fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs()
-	return runNs + min(pausesNs, mostPausesNs) + stopNs
-}
-
-// restartPausesOf returns the sum of the pauses before all restarts that a world has left. Each
-// pause is twice as long as the last, up to the maximum of the restart policy.
-func restartPausesOf(rec *musterv1.WorldRecord) (sumNs int64) {
-	policy := rec.Spec.GetRestart()
-	restartsLeft := int64(policy.GetMaxRestarts() - min(rec.Restarts, policy.GetMaxRestarts()))
-	pauseNs, maxPauseNs := policy.GetPauseNs(), policy.GetMaxPauseNs()
-	if rec.Restarts > 0 {
-		pauseNs = max(pauseNs, min(2*rec.PauseNs, maxPauseNs))
-	}
-	for ; restartsLeft > 0 && pauseNs > 0 && pauseNs < maxPauseNs; restartsLeft-- {
-		sumNs += pauseNs
-		pauseNs = min(2*pauseNs, maxPauseNs)
-	}
-	if pauseNs > 0 { // all further pauses are equal
-		sumNs += min(restartsLeft, mostPausesNs/pauseNs+1) * pauseNs
-	}
-	return sumNs
-}
+// never is the end and the length of a world without a time limit, as in fsm.LengthOf.
+const never = math.MaxInt64
 
 // endWith returns when w has given up its present hosts, if it has some length.
 func (w *world) endWith(lengthNs int64) int64 {

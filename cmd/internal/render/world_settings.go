@@ -31,9 +31,10 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		add(spec.Priority != 0, "Priority", strconv.Itoa(int(spec.Priority)))
 	}
 	if r := spec.Resources; r != nil {
-		add(r.Gpus != nil, "GPUs per proc", strconv.Itoa(int(r.GetGpus())))
+		add(r.Gpus != nil, "GPUs per proc", strconv.Itoa(int(r.GetGpus()))+textIf(r.HasDefaultGpus, " (no host had any at its submission)"))
 		add(r.MilliCpus != 0 || r.HasDefaultCpus, "CPUs per proc", CPUsText(uint64(r.MilliCpus))+textIf(r.HasDefaultCpus, " (the team's default)"))
 		add(r.MemoryBytes != 0 || r.HasDefaultMemory, "Memory per proc", MemoryText(r.MemoryBytes)+textIf(r.HasDefaultMemory, " (the team's default)"))
+		add(r.AllMemory, "Memory per proc", "all of its host")
 		add(r.MaxProcesses != 0, "Max processes", strconv.Itoa(int(r.MaxProcesses)))
 	}
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))

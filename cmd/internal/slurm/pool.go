@@ -22,6 +22,9 @@ import (
 // they also see the hosts that are closed and the GPUs that are out, since these may return. If
 // the job is still refused, they see the whole pool, since an agent may get what it lacks.
 //
+// A host before a planned drain may take the job now, but not after a wait. So at first only its
+// free room counts, and its capacity only if the job fits nowhere else.
+//
 // For example, --gpus=12 on hosts with 8 GPUs gets 2 nodes with 6 each. With only one such host
 // it is refused: a job that gives --gpus without --nodes does not wait for the pool to grow.
 
@@ -32,8 +35,10 @@ type Host struct {
 	Room, Free Share // the host's capacity, and the unused part of it
 	// GPUsOut is the number of GPUs in Room that get no work.
 	GPUsOut int
-	// IsClosed means that the host gets no new work, as when it is lost or drained.
+	// IsClosed means that the host does not take the job, as when it is lost or is drained too soon.
 	IsClosed bool
+	// WillClose means that a drain is planned, so the host may not take the job after a wait.
+	WillClose bool
 	// IsUnsuited means that it serves another team, or lacks a label or feature that the job needs
 	// beyond the options of Slurm.
 	IsUnsuited bool
@@ -101,20 +106,29 @@ func (s Size) Place(pool []Host) (Placement, error) {
 
 // placeOnUsable sizes the job for the hosts that can run it now, or else for those that may later.
 func (s Size) placeOnUsable(pool []Host, sets []labelSet, least, most int) (Placement, error) {
-	ready, suited := domains{}, domains{}
+	sure, ready, suited := domains{}, domains{}, domains{}
 	for _, h := range pool {
 		if h.IsUnsuited {
 			continue
 		}
-		suited[h.Domain] = append(suited[h.Domain], h)
-		if !h.IsClosed {
-			h.Room.GPUs -= h.GPUsOut
-			ready[h.Domain] = append(ready[h.Domain], h)
+		if s.WantsAllMemory() && h.Free.Memory < h.Room.Memory {
+			h.Free = Share{}
 		}
+		suited[h.Domain] = append(suited[h.Domain], h)
+		if h.IsClosed {
+			continue
+		}
+		h.Room.GPUs -= h.GPUsOut
+		ready[h.Domain] = append(ready[h.Domain], h)
+		if h.WillClose {
+			h.Room = h.Free
+		}
+		sure[h.Domain] = append(sure[h.Domain], h)
 	}
-	p, _ := s.placeOnBest(ready, sets, least, most)
-	if p.supply > tooFewHosts {
-		return p, nil
+	for _, hosts := range []domains{sure, ready} {
+		if p, _ := s.placeOnBest(hosts, sets, least, most); p.supply > tooFewHosts {
+			return p, nil
+		}
 	}
 	p, err := s.placeOnBest(suited, sets, least, most)
 	if p.Nodes == 0 {

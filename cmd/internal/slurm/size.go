@@ -88,14 +88,27 @@ func ReadSize(given Settings) (Size, error) {
 // Defaults are those of a team, and 0 if it has none. Memory is in megabytes.
 type Defaults struct{ CPUsPerGPU, MemoryPerGPU, MemoryPerCPU int }
 
-// ApplyDefaults fills in the CPUs and the memory if no option names them. --mem=0 names the memory.
+// NamesCPUs reports whether an option gives the CPUs, so that no default applies.
+func (s Size) NamesCPUs() bool { return s.given.Has("cpus-per-task") || s.given.Has("cpus-per-gpu") }
+
+// NamesMemory reports whether an option gives the memory, even as 0, so that no default applies.
+func (s Size) NamesMemory() bool {
+	return slices.ContainsFunc([]string{"mem", "mem-per-cpu", "mem-per-gpu"}, s.given.Has)
+}
+
+// WantsAllMemory reports whether the job asks for all memory of each node, as Slurm does for 0.
+func (s Size) WantsAllMemory() bool {
+	return (s.given.Has("mem") || s.given.Has("mem-per-cpu")) && s.Memory+s.MemoryPerCPU == 0
+}
+
+// ApplyDefaults fills in the CPUs and the memory if no option names them.
 func (s *Size) ApplyDefaults(d Defaults) {
 	hasGPUs := s.GPUs+s.GPUsPerNode+s.GPUsPerTask+s.TasksPerGPU > 0
-	if hasGPUs && d.CPUsPerGPU > 0 && s.CPUsPerTask+s.CPUsPerGPU == 0 {
+	if hasGPUs && d.CPUsPerGPU > 0 && !s.NamesCPUs() {
 		s.CPUsPerGPU, s.HasDefaultCPUs = d.CPUsPerGPU, true
 	}
 	switch {
-	case slices.ContainsFunc([]string{"mem", "mem-per-cpu", "mem-per-gpu"}, s.given.Has):
+	case s.NamesMemory():
 	case hasGPUs && d.MemoryPerGPU > 0:
 		s.MemoryPerGPU, s.HasDefaultMemory = d.MemoryPerGPU, true
 	case d.MemoryPerCPU > 0:

@@ -51,6 +51,8 @@ type Config struct {
 	TimeLeftNs *int64 `json:",omitempty"`
 	// Secrets names the variables of --secret-env.
 	Secrets []string `json:",omitempty"`
+	// Rates replace the defaults of the team in the variables of sbatch, since `again` renews them.
+	Rates *musterv1.NodeRates `json:",omitempty"`
 	// DutyFile is where the node writes its Shift. It is empty without a hang policy.
 	DutyFile string `json:",omitempty"`
 

@@ -132,6 +132,24 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	return j
 }
 
+// setDefaultRates sets the variables that follow from the defaults of the job's team.
+func (n *node) setDefaultRates(env variables) {
+	setOrDelete := func(name string, rate uint32) {
+		delete(env, name)
+		if rate != 0 {
+			env.set(rate, name)
+		}
+	}
+	rates := n.cfg.Rates
+	if rates.GetTakesDefaultCpus() {
+		setOrDelete("SLURM_CPUS_PER_GPU", rates.CpusPerGpu)
+	}
+	if rates.GetTakesDefaultMemory() {
+		setOrDelete("SLURM_MEM_PER_GPU", rates.MibPerGpu)
+		setOrDelete("SLURM_MEM_PER_CPU", rates.MibPerCpu)
+	}
+}
+
 // addSlurmVariables sets the variables with which Slurm describes a job to its script.
 func (n *node) addSlurmVariables(env variables, nodes []Node, userName string) {
 	var names []string
@@ -146,6 +164,7 @@ func (n *node) addSlurmVariables(env variables, nodes []Node, userName string) {
 		}
 	}
 	maps.Copy(env, n.batch.Variables)
+	n.setDefaultRates(env)
 	env.set(n.cfg.JobID, "SLURM_JOB_ID", "SLURM_JOBID")
 	env.set(n.batch.Name, "SLURM_JOB_NAME")
 	env.set("muster", "SLURM_CLUSTER_NAME")

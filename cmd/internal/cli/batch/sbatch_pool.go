@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"muster/cmd/internal/cli/submit"
 	"muster/cmd/internal/slurm"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -13,6 +14,7 @@ import (
 
 // This file describes the pool to slurm.Size.Place. Whether a host suits the job is decided by
 // fsm.Demand, as in the scheduler, so that no job is sized for a host that it would not get.
+// Whether it takes the job before a planned drain is decided by fsm.PoolHost.Takes.
 
 // featureSteps is declared by the agents that can run a batch script.
 const featureSteps = "steps"
@@ -33,12 +35,28 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 		return slurm.Placement{}, err
 	}
 	s.applyMail(spec, caller)
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+	if err != nil {
+		return slurm.Placement{}, err
+	}
+	s.rules = status.GetState().GetMachineVersion()
+	var limits *musterv1.TeamLimits
+	if spec.TimeLimitNs == 0 && slices.ContainsFunc(hosts.Hosts, hasBackfill) {
+		if limits, err = submit.TeamLimits(ctx, cluster, caller.GetGrant().GetTeam()); err != nil {
+			return slurm.Placement{}, err
+		}
+	}
+	lengthNs := lengthOfNew(spec, limits, status.GetState().GetSettings())
 	demand := demandOfBatch(spec, caller.GetGrant())
 	var pool []slurm.Host
 	runsSteps := false
 	for _, h := range hosts.Hosts {
 		if isReserved := len(h.GetSpec().GetWorlds()) > 0; !isReserved {
-			pool = append(pool, hostOfPool(h, &demand))
+			host := hostOfPool(h, &demand, lengthNs)
+			if host.WillClose && s.given.Has("dependency") { // nobody knows when the job can start
+				host.Free = slurm.Share{}
+			}
+			pool = append(pool, host)
 			runsSteps = runsSteps || slices.Contains(h.GetSpec().GetFeatures(), featureSteps)
 		}
 	}
@@ -49,6 +67,14 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 	s.notes = append(s.notes, placement.Notes...)
 	s.siteNotes = append(s.siteNotes, placement.SiteNotes...)
 	return placement, err
+}
+
+// lengthOfNew returns how long a new job of a team would keep its hosts.
+func lengthOfNew(spec *musterv1.WorldSpec, limits *musterv1.TeamLimits, settings *musterv1.Settings) int64 {
+	limitNs := cmp.Or(spec.TimeLimitNs, limits.GetDefaultTimeNs(), limits.GetMaxTimeNs())
+	graceNs := cmp.Or(spec.Timeouts.GetProcTimeoutNs(), settings.GetTimeouts().GetProcTimeoutNs())
+	rec := &musterv1.WorldRecord{Spec: spec, Timeouts: &musterv1.Timeouts{ProcTimeoutNs: graceNs}}
+	return fsm.LengthOf(rec, limitNs, settings)
 }
 
 // demandOfBatch returns what a batch job asks of each host, apart from its size.
@@ -63,14 +89,17 @@ func demandOfBatch(spec *musterv1.WorldSpec, owner *musterv1.Grant) fsm.Demand {
 	return demand
 }
 
-func hostOfPool(view *musterv1.HostView, demand *fsm.Demand) slurm.Host {
+// hostOfPool describes a host for a job that would start now, and keep the host for some length.
+func hostOfPool(view *musterv1.HostView, demand *fsm.Demand, lengthNs int64) slurm.Host {
 	spec := view.GetSpec()
 	domain, suits := demand.Suits(&musterv1.HostRecord{Team: view.Team, Spec: spec}, view.Labels)
-	isOpen := takesJobs(view)
+	opening := fsm.PoolHost{Open: !hasBackfill(view), BackfillEndNs: view.DrainInNs} // the present is 0
+	isOpen := takesJobs(view) && opening.Takes(0, lengthNs)
 	h := slurm.Host{
 		Name:       view.Name,
 		Labels:     map[string]string{},
 		IsClosed:   !isOpen || view.Health != musterv1.Health_HEALTH_ALIVE,
+		WillClose:  hasBackfill(view),
 		IsUnsuited: !suits,
 		Domain:     domain,
 		Room: slurm.Share{
@@ -104,9 +133,11 @@ func hostOfPool(view *musterv1.HostView, demand *fsm.Demand) slurm.Host {
 
 // takesJobs reports whether a host gets new jobs while it lives, or at least short ones.
 func takesJobs(h *musterv1.HostView) bool {
-	isUncordoned := h.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED || h.Scheduling.GetBackfill()
+	isUncordoned := h.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED || hasBackfill(h)
 	return isUncordoned && h.Unwell == ""
 }
+
+func hasBackfill(h *musterv1.HostView) bool { return h.Scheduling.GetBackfill() }
 
 // isDeviceWithheld reports whether a GPU is out, or is held by a process that cannot be killed.
 func isDeviceWithheld(view *musterv1.HostView, device string) bool {

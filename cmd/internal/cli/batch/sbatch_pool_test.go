@@ -3,6 +3,7 @@ package batch
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -25,6 +26,11 @@ func TestPlace_SizesForHostsThatCanRunTheJob(t *testing.T) {
 		return func(big, _ *view) { big.Spec.Features = strings.Fields(features) }
 	}
 	draining := &musterv1.Scheduling{State: musterv1.Scheduling_STATE_DRAINING}
+	const day = int64(24 * time.Hour)
+	drainIn := func(ns int64, h *view, used ...string) {
+		h.Scheduling = &musterv1.Scheduling{State: musterv1.Scheduling_STATE_CORDONED, Backfill: true}
+		h.DrainInNs, h.UsedDevices = ns, used
+	}
 	failed := []*musterv1.GPUState{{Gpu: &musterv1.GPU{Device: "3"}, WhyOut: "Xid 48"}}
 	spec := &musterv1.WorldSpec{On: labels("")[:1], Same: "rack", Exec: &musterv1.Exec{Image: &musterv1.Image{Name: "i"}}}
 	demand := demandOfBatch(spec, &musterv1.Grant{Role: musterv1.Grant_ROLE_USER, Team: "red"})
@@ -37,6 +43,10 @@ func TestPlace_SizesForHostsThatCanRunTheJob(t *testing.T) {
 		"own team":         {func(big, _ *view) { big.Team = "red" }, 1, 0},
 		"busy":             {func(big, _ *view) { big.UsedDevices = big.Spec.Devices }, 1, 0},
 		"drained":          {func(big, _ *view) { big.Scheduling = draining }, 2, 0},
+		"drain in time":    {func(big, _ *view) { drainIn(day, big) }, 1, 0},
+		"drain too soon":   {func(big, _ *view) { drainIn(day-1, big) }, 2, 0},
+		"busy, then drain": {func(big, _ *view) { drainIn(2*day, big, "0") }, 2, 0},
+		"no other choice":  {func(big, a *view) { drainIn(2*day, big, "0", "1", "2"); drainIn(1, a) }, 1, 0},
 		"lost":             {func(big, _ *view) { big.Health = musterv1.Health_HEALTH_EXPIRED }, 2, 0},
 		"set aside":        {func(big, _ *view) { big.Unwell = "full disk" }, 2, 0},
 		"failed GPU":       {func(big, _ *view) { big.Gpus = failed }, 2, 0},
@@ -52,7 +62,7 @@ func TestPlace_SizesForHostsThatCanRunTheJob(t *testing.T) {
 	} {
 		big, a, b := host("big", "0", "1", "2", "3"), host("a", "0", "1"), host("b", "0", "1")
 		c.change(big, a)
-		p, err := size.Place([]slurm.Host{hostOfPool(big, &demand), hostOfPool(a, &demand), hostOfPool(b, &demand)})
+		p, err := size.Place([]slurm.Host{hostOfPool(big, &demand, day), hostOfPool(a, &demand, day), hostOfPool(b, &demand, day)})
 		require.NoError(t, err, name)
 		require.Equal(t, c.nodes, p.Nodes, name)
 		require.Len(t, p.Notes, c.notes, name)

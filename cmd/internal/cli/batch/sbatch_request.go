@@ -138,11 +138,39 @@ func (s *submission) completeSpec(spec *musterv1.WorldSpec, placement slurm.Plac
 		HasDefaultMemory: s.size.HasDefaultMemory,
 	}
 	spec.WholeHosts = s.takesWholeHosts()
+	if !spec.WholeHosts { // a whole host brings all its memory, and gets no defaults
+		s.completeResources(spec.Resources, placement.Nodes)
+	}
 	spec.Hosts, spec.AvoidHosts = s.size.Hosts, s.size.Excluded
 	spec.On = withLabels(spec.On, placement.Labels)
 	spec.Warn = s.warn
 	spec.Lease = s.lease
 	spec.Ulimits = client.OwnUlimits()
+}
+
+// completeResources adds what only newer rules know: all memory of a node, and the rates by which
+// `again` renews the defaults.
+func (s *submission) completeResources(r *musterv1.Resources, nodes int) {
+	const nodeRatesRules = 7
+	if s.rules < nodeRatesRules {
+		if s.size.WantsAllMemory() {
+			s.notef("a memory size of 0 reserves no memory until all servers are upgraded: add --exclusive to get whole hosts")
+		}
+		return
+	}
+	withoutDefault := s.size
+	if s.size.HasDefaultCPUs {
+		withoutDefault.CPUsPerGPU = 0
+	}
+	r.AllMemory = s.size.WantsAllMemory()
+	r.NodeRates = &musterv1.NodeRates{
+		LeastCpus:          uint32(withoutDefault.ShareOn(nodes).CPUs),
+		TakesDefaultCpus:   !s.size.NamesCPUs(),
+		TakesDefaultMemory: !s.size.NamesMemory(),
+		CpusPerGpu:         uint32(s.size.CPUsPerGPU),
+		MibPerGpu:          uint32(s.size.MemoryPerGPU),
+		MibPerCpu:          uint32(s.size.MemoryPerCPU),
+	}
 }
 
 // completeBatch adds the facts that depend on the placement to the description for the nodes.

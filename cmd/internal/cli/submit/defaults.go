@@ -2,6 +2,7 @@ package submit
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"time"
 
@@ -18,6 +19,9 @@ import (
 
 // defaultsPatience is how long a dry run waits for the defaults.
 const defaultsPatience = time.Second
+
+// poolDefaultsRules is the first version of the rules that follows fsm.WithDefaultsInPool.
+const poolDefaultsRules = 7
 
 // TeamLimits returns the limits of a team; nil if it has none, or if the name is empty.
 func TeamLimits(ctx context.Context, cluster *client.Cluster, team string) (*musterv1.TeamLimits, error) {
@@ -57,9 +61,24 @@ func addDefaults(c *base.Globals, cmd *cobra.Command, specs []*musterv1.WorldSpe
 	}
 	for _, spec := range specs {
 		asks := fsm.DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
+		if hosts != nil && status.GetState().GetMachineVersion() >= poolDefaultsRules {
+			spec.Resources = fsm.WithDefaultsInPool(spec, limits, team, allowedHosts(hosts.Hosts, &asks)).Resources
+			continue
+		}
 		bringsGPU := func(h *musterv1.HostView) bool {
 			return asks.AllowsHost(h.Name) && fsm.BringsSlotGPU(&musterv1.HostRecord{Team: h.Team, Spec: h.Spec}, h.Labels, spec, team)
 		}
 		spec.Resources = fsm.WithDefaultResources(spec, limits, slices.ContainsFunc(hosts.GetHosts(), bringsGPU)).Resources
+	}
+}
+
+// allowedHosts yields each host whose name a demand allows, with a count of 1.
+func allowedHosts(hosts []*musterv1.HostView, asks *fsm.Demand) iter.Seq2[*musterv1.HostView, int] {
+	return func(yield func(*musterv1.HostView, int) bool) {
+		for _, h := range hosts {
+			if asks.AllowsHost(h.Name) && !yield(h, 1) {
+				return
+			}
+		}
 	}
 }

@@ -135,6 +135,7 @@ func nodeConfig(s *rankStart) batchnode.Config {
 		StopSignal: spec.StopSignal,
 		Grace:      spec.Grace,
 		TimeLeftNs: order.TimeLeftNs,
+		Rates:      order.GetResources().GetNodeRates(),
 		Container:  s.container,
 		Secrets:    rankenv.SecretNames(order.GetExec()),
 	}

@@ -14,6 +14,9 @@ var greedyMutants = []mutant{
 	{"a stop during a drain cuts the grace of a neighbour", "outcome", "fsm/rules_stop_deadline.go", []string{
 		"if s.follows(worldsHaveStopDeadlines) {", "if false {",
 	}},
+	{"a world preempts although a drain will keep it out", "in-vain", "system/scheduler/drains.go", []string{
+		"return !s.missesDrain(w, l, goneNs+startLeadNs)", "return goneNs >= 0",
+	}},
 	{"an idle world keeps its hosts", "holding", "fsm/rules_time_limit.go", []string{
 		"hasMaxGrace && placed && !runs", "hasMaxGrace && placed && !runs && false",
 	}},

@@ -17,6 +17,7 @@ import (
 const (
 	Holding Check = "holding" // no world keeps hosts for longer than granted
 	Quota   Check = "quota"   // a world within the quota of its team gets the room of borrowers in time
+	InVain  Check = "in-vain" // no victim is stopped for a world that a drain then keeps out
 )
 
 const (
@@ -65,6 +66,9 @@ func RunGreedy(cfg Config) {
 			}
 			if len(cfg.Record.Violations()) == 0 {
 				d.cancelDuringDrain()
+			}
+			if len(cfg.Record.Violations()) == 0 {
+				d.preemptBeforeDrain()
 			}
 		})
 	}
