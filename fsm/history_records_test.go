@@ -94,7 +94,7 @@ func TestJobHistory_RefusesAlteredRecords(t *testing.T) {
 		"a future time":      func(p *musterv1.PastJob) { p.EndedNs++ },
 		"a generation twice": merge(&musterv1.JobSummary{Generation: 1}),
 		"living":             merge(&musterv1.JobSummary{Status: musterv1.Status_STATUS_LIVE}),
-		"too large":          merge(&musterv1.JobSummary{Command: strings.Repeat("x", 3000)}),
+		"too large":          merge(&musterv1.JobSummary{Command: strings.Repeat("x", 3000+fsm.MaxPastBillBytes)}),
 	} {
 		records, _, _ := fsmtest.Records(file)
 		last := &musterv1.Record{}

@@ -43,7 +43,7 @@ func TestMaxRestoreBytes_CoversTheState(t *testing.T) {
 		"usage":        maxUsageRecords * small,
 		"archive":      maxArchives * medium,
 		"job_outcomes": (maxLivingTasks + maxEndedBlocks*outcomesPerBlock) * outcomeBytes,
-		"past_job":     MaxHistory * (maxPastBytes + maxBatchBytes + maxRunBytes),
+		"past_job":     MaxHistory * (maxPastBytes + maxBatchBytes + maxRunBytes + maxPastBillBytes),
 	}
 	var total int64
 	kinds := (&musterv1.Record{}).ProtoReflect().Descriptor().Fields()

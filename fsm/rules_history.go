@@ -95,6 +95,7 @@ func shortenSummary(v *musterv1.JobSummary) {
 	v.Labels = kept
 	v.Command = cutText(v.Command, maxPastTexts-labelBytes-len(v.Reason)-len(v.Hosts))
 	shortenBatchRecord(v.Batch)
+	shortenBill(v.Bill)
 	v.OnlyHistory = true
 }
 
@@ -157,6 +158,7 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 	var joinedRanks, allocatedGPUs uint32
 	if w := s.byGeneration[rec.Generation]; w != nil {
 		totals = s.totalsWithHosts(w)
+		s.bookBill(totals, w)
 		joinedRanks = w.joined
 		allocatedGPUs = uint32(w.allocation.GPUs)
 		hasRun := totals.StartedUnixMs != 0 || rec.Attempt > 1 || w.joined > 0
@@ -172,6 +174,9 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 	v.Labels = rec.Labels
 	v.Batch = s.batchRecord(rec.Labels, rec.Spec)
 	v.LatestRun = totals.LatestRun
+	if len(v.Bill.GetRoles()) > 0 {
+		v.Bill.Requested = requestOf(rec.Spec, 1)
+	}
 	v.Ranks = cmp.Or(wantedRanks, joinedRanks) // an open world wants no definite number
 	// The first count that is not 0 applies: the GPUs that it has now, has had, or asks for.
 	v.Gpus = cmp.Or(allocatedGPUs, rec.Totals.GetGpus(), wantedGPUs)
@@ -201,6 +206,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 		j.addTotals(totals, s.totalsWithHosts(w), s.runTime(w.rec))
 		allocatedGPUs += uint32(w.allocation.GPUs)
 	}
+	totals.Bill = s.billOfJob(j)
 
 	first := j.roles[0].spec()
 	v := newSummary(j.head(), first.World, totals)
@@ -370,6 +376,7 @@ func newSummary(h jobHead, spec *musterv1.WorldSpec, t *musterv1.Totals) *muster
 		PeakMemoryBytes: t.PeakMemoryBytes,
 		Account:         t.Account,
 		Submitter:       t.Submitter,
+		Bill:            t.Bill,
 	}
 }
 
@@ -494,7 +501,7 @@ func foldFirstHosts(names []string) (group string, n int) {
 func trimHostNumber(name string) string { return strings.TrimRight(name, "0123456789") }
 
 // Totals. The stored totals of a living world lag behind: they are written when the world is
-// charged, reaches a new peak of memory, or is requeued. totalsOf adds what has happened since.
+// charged or requeued, and when a run ends. totalsOf and bookBill add what has happened since.
 // When a world ends, closeTotals completes its totals, and adds them to those of its job.
 //
 // Worlds and jobs from older rules have no stored totals, so theirs begin with an estimate.
@@ -504,7 +511,11 @@ func (s *State) newTotals() *musterv1.Totals {
 	if !s.follows(jobsLeaveHistory) {
 		return nil
 	}
-	return &musterv1.Totals{SubmittedUnixMs: s.entry.wallMs}
+	t := &musterv1.Totals{SubmittedUnixMs: s.entry.wallMs}
+	if s.follows(grantsAreRecorded) {
+		t.Bill = &musterv1.Bill{}
+	}
+	return t
 }
 
 // totalsOf returns a copy of the totals of a world, brought up to now. allocation is the room that
@@ -566,15 +577,24 @@ func hostBytes(names []string) (n int) {
 	return n
 }
 
-// keepPeakMemory stores the peak memory of a run that has ended, if it is the greatest of its
-// world. The exit also has that number, but the next attempt replaces the exit.
-func (s *State) keepPeakMemory(w *world, usage *musterv1.RankUsage) {
-	if s.follows(jobsLeaveHistory) && usage.GetPeakMemoryBytes() > w.rec.Totals.GetPeakMemoryBytes() {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+// keepUsageOfRun adds a run that has ended to the totals of its world: its CPU time, and its peak
+// memory if that is the greatest. The exit also has those numbers, but the next attempt replaces
+// the exit.
+func (s *State) keepUsageOfRun(w *world, usage *musterv1.RankUsage) {
+	isNewPeak := s.follows(jobsLeaveHistory) && usage.GetPeakMemoryBytes() > w.rec.Totals.GetPeakMemoryBytes()
+	billsCPU := hasBill(w.rec) && usage.GetCpuNs() > 0
+	if !isNewPeak && !billsCPU {
+		return
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		if isNewPeak {
 			rec.Totals = s.totalsOf(rec, Room{})
 			rec.Totals.PeakMemoryBytes = usage.PeakMemoryBytes
-		})
-	}
+		}
+		if billsCPU {
+			addAttempt(rec.Totals.Bill, &musterv1.Bill_Attempt{Number: rec.Attempt, UsedCpuMs: usage.CpuNs / uint64(millisecond)})
+		}
+	})
 }
 
 // keepRunTime adds the time that a world has run to its totals, since a requeue is about to reset
@@ -582,6 +602,7 @@ func (s *State) keepPeakMemory(w *world, usage *musterv1.RankUsage) {
 func (s *State) keepRunTime(rec *musterv1.WorldRecord) {
 	rec.Totals = s.totalsOf(rec, Room{})
 	rec.Totals.EarlierRanNs += TimeUsed(rec, s.core.ClockNs)
+	markRequeued(rec.Totals.Bill)
 }
 
 // runTime returns how long a world has run, over all its requeues.
@@ -597,6 +618,8 @@ func (s *State) closeTotals(w *world, run *musterv1.LatestRun) *musterv1.Totals 
 	}
 	t := s.totalsWithHosts(w)
 	t.LatestRun = run
+	s.bookBill(t, w)
+	t.BilledNs = 0
 	// The host of the first cause belongs in the list, although the world may have lost it.
 	if machine := w.rec.FirstCause.GetMachine(); machine != "" {
 		addHostName(t, machine)
@@ -605,6 +628,8 @@ func (s *State) closeTotals(w *world, run *musterv1.LatestRun) *musterv1.Totals 
 		sum := r.job.totals()
 		sum.LatestRun = run
 		r.job.addTotals(sum, t, s.runTime(w.rec))
+		r.addBill(sum.Bill, t)
+		r.keepGreatestGrant(sum.Bill)
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.Totals = sum })
 	}
 	return t
@@ -658,5 +683,6 @@ func fitsTotals(t *musterv1.Totals) bool {
 		fits(t.GetAccount(), 0) &&
 		proto.Size(t.GetLatestRun()) <= maxRunBytes &&
 		len(t.GetSubmitter()) <= maxSubmitter &&
+		fitsBill(t.GetBill()) &&
 		len(t.ProtoReflect().GetUnknown()) <= MaxName
 }

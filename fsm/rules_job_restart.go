@@ -322,6 +322,10 @@ func (s *State) countRestartOfRole(r *role, rec *musterv1.JobRecord) {
 func (s *State) inheritPastOfRole(r *role, w *world) {
 	jobRec := r.job.rec
 	past := r.progress().Past
+	inheritsTime := jobRec.Episode != nil && past.GetRanNs() > 0
+	if !inheritsTime {
+		s.beginRunOfJob(r.job)
+	}
 	if past == nil || jobRec.Restarts == 0 {
 		return
 	}

@@ -322,6 +322,7 @@ func (s *State) nextAttempt(w *world) {
 		}
 	}
 	s.bookEpisode(w)
+	s.closeAttemptOfBill(w)
 	s.advanceAttempt(w, pauseNs)
 	s.renewRanks(w, ranks)
 

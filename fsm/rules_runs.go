@@ -209,7 +209,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 
 	s.cancelSpawn(w, present)
 	exit, causeExit := s.exitsToStore(w, present, reported, refused)
-	s.keepPeakMemory(w, exit.Usage)
+	s.keepUsageOfRun(w, exit.Usage)
 	text := clip(s.describeEnd(w, exit))
 	rec := present.clone()
 	rec.setExit(exit)

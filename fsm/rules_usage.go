@@ -35,10 +35,14 @@ const (
 	MaxUsageTotals, maxUsageDayRows = 5000, 20_000
 )
 
-// chargeUsage records the usage of w up to now, and adds it to the totals of w.
+// chargeUsage records the usage of w up to now, and adds it to the totals and the bill of w.
 func (s *State) chargeUsage(w *world) {
 	now := nonZero(s.core.ClockNs)
-	if !s.follows(teamsAreCharged) || OnlyReserved(w.rec.Spec) || w.rec.ChargedNs == now {
+	if !s.follows(teamsAreCharged) || w.rec.ChargedNs == now {
+		return
+	}
+	if OnlyReserved(w.rec.Spec) {
+		s.chargeBill(w)
 		return
 	}
 	for u := range s.calendar().unchargedUsage(w.rec, w.allocation) {
@@ -51,6 +55,7 @@ func (s *State) chargeUsage(w *world) {
 		if s.follows(jobsLeaveHistory) {
 			rec.Totals = s.totalsOf(rec, w.allocation)
 		}
+		s.bookBill(rec.Totals, w)
 		rec.ChargedNs = now
 	})
 }

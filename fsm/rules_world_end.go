@@ -31,6 +31,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.cordonFailingHost(w)
 	s.noteTaskHosts(w, status)
 	s.keepOutcomes(w)
+	s.billLostPrograms(w)
 	run := s.finalRun(w)
 
 	// Notify the members and the hosts, and give up the room that is kept for the world.

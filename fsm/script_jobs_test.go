@@ -25,7 +25,7 @@ import (
 // Queries, which take as=CALLER:
 //
 //	jobs [J] · tasks J [from=N only=failed] · address J ROLE [replica=N] · programs host:a
-//	terms w
+//	terms w · bill NAME
 
 // jobCommand parses one of these commands; nil if it is another one.
 func (s *script) jobCommand(words []string) proto.Message {
@@ -122,6 +122,8 @@ func (s *script) jobQuery(words []string) (printed string, ok bool) {
 			float64(r.GetMilliCpus())/1000, r.GetHasDefaultCpus(), float64(r.GetMemoryBytes())/(1<<30), r.GetHasDefaultMemory()), true
 	case "account":
 		return s.accountQuery(rights, args), true
+	case "bill":
+		return s.billQuery(rights, args[0]), true
 	case "list", "find":
 		return s.listQuery(rights, words[0], args, o), true
 	case "tasks":

@@ -89,6 +89,9 @@ func (s *State) fitsPast(p *pastJob) bool {
 	if s.follows(jobsHaveBatchRecords) {
 		maxBytes += maxBatchBytes + maxRunBytes
 	}
+	if s.follows(grantsAreRecorded) {
+		maxBytes += maxPastBillBytes
+	}
 	isBounded := fitsWorldName(p.name) && len(p.encoded) <= maxBytes
 	hasEnded := isFinal(p.status) && p.ended > 0 && s.arePast(p.endedNs)
 	hasDrawnNumbers := p.generation > 0 && s.areDrawn(p.ended, p.generation)

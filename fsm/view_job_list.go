@@ -548,6 +548,7 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 	if l.q.Brief && !isFinal(v.Status) {
 		v.Command, v.Reason, v.Account = "", "", nil
 		v.Batch = nil // It would double the labels of a long queue.
+		v.Bill = nil
 	}
 	l.jobs = append(l.jobs, v)
 	l.bytes += boundSummaryBytes(v)
@@ -563,7 +564,7 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 // it adds up the texts, which is several times as fast as proto.Size.
 func boundSummaryBytes(v *musterv1.JobSummary) int {
 	const numbersAndTags, tagsOfLabel = 96, 9
-	hasMessages := v.Parts != nil || v.Account != nil || v.Batch != nil || v.LatestRun != nil
+	hasMessages := v.Parts != nil || v.Account != nil || v.Batch != nil || v.LatestRun != nil || v.Bill != nil
 	if v.Status != musterv1.Status_STATUS_PENDING || v.StartedUnixMs != 0 || hasMessages {
 		return proto.Size(v)
 	}

@@ -444,6 +444,7 @@ type capturedWorld struct {
 	restarts, gpus  uint32
 	timeUsedNs      int64
 	clockNs         int64
+	bill            *musterv1.Bill
 	places          []*musterv1.PlaceView // only on request
 }
 
@@ -456,6 +457,7 @@ func (s *State) captureWorld(r Rights, rec *musterv1.WorldRecord) capturedWorld 
 		restarts:   rec.Restarts,
 		timeUsedNs: TimeUsed(rec, s.core.ClockNs),
 		clockNs:    s.core.ClockNs,
+		bill:       rec.Totals.GetBill(),
 	}
 	if next := s.nextActions(rec); len(next) > 0 {
 		c.next = next[0]
@@ -463,6 +465,7 @@ func (s *State) captureWorld(r Rights, rec *musterv1.WorldRecord) capturedWorld 
 	if w := s.byGeneration[rec.Generation]; w != nil {
 		c.joined, c.healthy = w.joined, w.healthy
 		c.gpus = uint32(w.allocation.GPUs)
+		c.bill = s.presentTotals(w).GetBill()
 		if len(rec.Counted) > 0 { // some restarts may have ceased to count
 			c.restarts = s.restartsUsed(w)
 		}
@@ -488,6 +491,7 @@ func (c capturedWorld) view() *musterv1.WorldView {
 	}
 	v.Wanted, _ = wantedSize(rec.Spec)
 	v.RunStartedUnixMs = runStartMs(rec, c.clockNs)
+	v.Bill = c.bill
 	v.Slow = slowRankOf(rec)
 	v.Failure = failureOf(rec.Condition.GetStatus(), rec.FirstCause)
 	if c.hidesURL {

@@ -20,6 +20,7 @@ import (
 type jobRow struct {
 	job     *musterv1.JobSummary  // of the whole job
 	record  *musterv1.BatchRecord // likewise
+	bill    *musterv1.Bill        // of the job, or of an element's own world; see job_bill.go
 	rawID   uint64                // the generation of the job, or of an element's own world
 	indexes []uint32              // of the elements, ascending; nil outside of arrays
 	atOnce  uint32                // the limit of the array; 0 = none
@@ -39,6 +40,7 @@ type jobRow struct {
 
 	now, start, end time.Time // start and end are zero until they have happened
 	elapsed, limit  time.Duration
+	isLatestRun     bool // start and elapsed count from the last requeue
 
 	nodeList string
 	nodes    int
@@ -97,30 +99,7 @@ func (r *jobRow) taskID() string {
 	return foldIndexes(r.indexes)
 }
 
-// cpus returns the processors of all nodes together. A rank that asks for none counts as one.
-func (r *jobRow) cpus() int {
-	if r.record.Cpus != 0 {
-		return int(r.record.Cpus) / max(r.share, 1)
-	}
-	milliCPUs := cmp.Or(r.spec.GetResources().GetMilliCpus(), r.record.RankMilliCpus)
-	perRank := (int(milliCPUs) + milliPerCPU - 1) / milliPerCPU
-	return r.ranks() * max(perRank, 1)
-}
-
 func (r *jobRow) ranks() int { return max(int(r.job.Ranks)/max(r.share, 1), 1) }
-
-// memory returns the bytes that all ranks together ask for.
-func (r *jobRow) memory() uint64 {
-	return cmp.Or(r.spec.GetResources().GetMemoryBytes(), r.record.RankMemoryBytes) * uint64(r.ranks())
-}
-
-// gpus returns the GPUs of all nodes together. The summary of an array counts all running tasks.
-func (r *jobRow) gpus() int {
-	if r.indexes == nil {
-		return int(r.job.Gpus) / max(r.share, 1)
-	}
-	return r.ranks() * int(cmp.Or(r.spec.GetResources().GetGpus(), r.spec.GetExec().GetDevicesPerProc()))
-}
 
 // batch returns the description that sbatch has stored in the spec. It is empty for jobs that are
 // not from sbatch, and for the private jobs of other users.
@@ -174,7 +153,8 @@ func unixSeconds(t time.Time) int64 { return max(t.Unix(), 0) }
 // rowOfSummary describes a whole job without details.
 func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 	r := &jobRow{
-		job: job, record: recordOf(job), rawID: job.Generation, restarts: job.Restarts, peakMemory: job.PeakMemoryBytes,
+		job: job, record: recordOf(job), bill: job.Bill,
+		rawID: job.Generation, restarts: job.Restarts, peakMemory: job.PeakMemoryBytes,
 		now: now, start: timeOfMs(job.StartedUnixMs), end: timeOfMs(job.EndedUnixMs),
 		elapsed: time.Duration(job.RanNs), limit: time.Duration(job.TimeLimitNs),
 		nodeList: cmp.Or(job.LatestRun.GetHosts(), job.Hosts),
@@ -217,6 +197,7 @@ func (r *jobRow) setHosts(hosts []string) {
 // setTimes lets the times of a row count from the last requeue, as under Slurm.
 func (r *jobRow) setTimes(run *musterv1.LatestRun) {
 	r.restarts = max(run.Attempt, 1) - 1 // the first attempt is no restart
+	r.isLatestRun = true
 	r.elapsed = time.Duration(run.RanNs)
 	r.limit = time.Duration(run.TimeLimitNs)
 	r.start = timeOfMs(run.StartedUnixMs)
@@ -245,6 +226,10 @@ func (r *jobRow) runOf(w *musterv1.WorldView) *musterv1.LatestRun {
 func (r *jobRow) setWorld(w *musterv1.WorldView) {
 	r.spec = w.Spec
 	r.worlds = []*musterv1.WorldView{w}
+	// The world was read later than the summary, but a job of one replica may have had other worlds.
+	if r.job.Kind != musterv1.JobSummary_KIND_ROLES || len(r.bill.GetRoles()) == 0 {
+		r.bill = w.Bill
+	}
 	hosts := hostsOf(r.worlds)
 	if list := r.job.GetLatestRun().GetHosts(); list != "" { // it also names the hosts of ranks without orders
 		placed, _ := slurm.ExpandHosts(list)

@@ -28,8 +28,9 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 	requested := func(value func(*jobRow) string) func(*jobRow) string {
 		return ofJob(only((*jobRow).knowsRequest, value))
 	}
-	cpuTime := func(r *jobRow) time.Duration { return r.elapsed.Truncate(time.Second) * time.Duration(r.cpus()) }
-	tres := only((*jobRow).knowsNodeCount, func(r *jobRow) string { return r.accountedTRES(requestedUnit) })
+	tres := func(which func(*jobRow) resources) func(*jobRow) string {
+		return only((*jobRow).knowsNodeCount, func(r *jobRow) string { return r.accountedTRES(which(r), requestedUnit) })
+	}
 	submitted := func(r *jobRow) string { return formatStamp(r.submitted(), "Unknown") }
 	peak := func(r *jobRow) string { return formatSize(r.peakMemory-r.peakMemory%1024, measuredUnit) } // whole KiB
 	unmeasured := fixed[*jobRow]("")
@@ -38,14 +39,14 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("Account", 10, isFreeText, (*jobRow).account),
 		accounted("AllocCPUS", 10, isDetail, cpus),
 		accounted("AllocNodes", 10, plain, allocated),
-		accounted("AllocTRES", 10, isDetail, only((*jobRow).hasStarted, tres)),
+		accounted("AllocTRES", 10, isDetail, only((*jobRow).hasStarted, tres((*jobRow).granted))),
 		accounted("AveCPU", 10, plain, unmeasured),
 		accounted("AveRSS", 10, plain, unmeasured),
 		accounted("AveVMSize", 10, plain, unmeasured),
 		accounted("Cluster", 10, plain, fixed[*jobRow](clusterName)),
 		accounted("Comment", 14, isFreeText, ofJob((*jobRow).comment)),
-		accounted("CPUTime", 10, isDetail, func(r *jobRow) string { return formatClock(cpuTime(r)) }),
-		accounted("CPUTimeRAW", 10, isDetail, func(r *jobRow) string { return formatSeconds(cpuTime(r)) }),
+		accounted("CPUTime", 10, isDetail, func(r *jobRow) string { return formatClock(r.cpuTime()) }),
+		accounted("CPUTimeRAW", 10, isDetail, func(r *jobRow) string { return formatSeconds(r.cpuTime()) }),
 		accounted("DerivedExitCode", 15, plain, ofJob(fixed[*jobRow]("0:0"))),
 		accounted("Elapsed", 10, plain, func(r *jobRow) string { return formatClock(r.elapsed) }),
 		accounted("ElapsedRaw", 10, plain, func(r *jobRow) string { return formatSeconds(r.elapsed) }),
@@ -67,16 +68,16 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("Priority", 10, isDetail, requested(func(r *jobRow) string { return strconv.Itoa(r.priority()) })),
 		accounted("QOS", 10, isFreeText|isDetail, ofJob((*jobRow).qos)),
 		accounted("Reason", 22, plain, ofJob(func(r *jobRow) string { return r.reason })),
-		accounted("ReqCPUS", 8, isDetail, cpus),
-		accounted("ReqMem", 10, isDetail, requested(func(r *jobRow) string { return formatSize(r.memory(), requestedUnit) })),
+		accounted("ReqCPUS", 8, isDetail, func(r *jobRow) string { return strconv.Itoa(r.requested().cpus) }),
+		accounted("ReqMem", 10, isDetail, requested(func(r *jobRow) string { return formatSize(r.requested().memory, requestedUnit) })),
 		accounted("ReqNodes", 8, plain, nodes),
-		accounted("ReqTRES", 10, isDetail, ofJob(tres)),
+		accounted("ReqTRES", 10, isDetail, ofJob(tres((*jobRow).requested))),
 		accounted("Start", 19, plain, (*jobRow).accountedStart),
 		accounted("State", 10, plain, (*jobRow).accountedState),
 		accounted("Submit", 19, plain, submitted),
 		accounted("Timelimit", 10, plain, limitAs(formatClock)),
 		accounted("TimelimitRaw", 10, plain, limitAs(func(d time.Duration) string { return strconv.Itoa(int(d.Minutes())) })),
-		accounted("TotalCPU", 10, isDetail, only((*jobRow).isRetained, func(r *jobRow) string { return formatCPUTime(r.usedCPU()) })),
+		accounted("TotalCPU", 10, isDetail, only((*jobRow).knowsUsedCPU, func(r *jobRow) string { return formatCPUTime(r.usedCPU()) })),
 		accounted("UID", 6, plain, ofJob(func(r *jobRow) string { return r.uid })),
 		accounted("User", 9, isFreeText, ofJob(func(r *jobRow) string { return r.user })),
 		accounted("WorkDir", 20, isFreeText|isDetail, ofJob((*jobRow).workDir)),
@@ -229,29 +230,19 @@ func (r *jobRow) accountedState() string {
 	return r.state.name
 }
 
-// accountedTRES lists the resources of a job in the order of sacct.
-func (r *jobRow) accountedTRES(unit string) string {
-	text := fmt.Sprintf("cpu=%d", r.cpus())
+// accountedTRES lists the requested or granted resources of a job in the order of sacct.
+func (r *jobRow) accountedTRES(has resources, unit string) string {
+	text := fmt.Sprintf("cpu=%d", has.cpus)
 	if !r.isStep {
-		text = fmt.Sprintf("billing=%d,%s", r.cpus(), text)
+		text = fmt.Sprintf("billing=%d,%s", has.cpus, text)
 	}
-	if r.gpus() > 0 {
-		text += fmt.Sprintf(",gres/gpu=%d", r.gpus())
+	if has.gpus > 0 {
+		text += fmt.Sprintf(",gres/gpu=%d", has.gpus)
 	}
-	if r.memory() > 0 {
-		text += ",mem=" + formatSize(r.memory(), unit)
+	if has.memory > 0 {
+		text += ",mem=" + formatSize(has.memory, unit)
 	}
 	return fmt.Sprintf("%s,node=%d", text, r.nodes)
-}
-
-// usedCPU returns the processor time of the ranks in their last attempt.
-func (r *jobRow) usedCPU() (sum time.Duration) {
-	for _, w := range r.worlds {
-		for _, p := range w.Procs {
-			sum += time.Duration(max(p.Usage.GetCpuNs(), p.Assignment.GetExit().GetUsage().GetCpuNs()))
-		}
-	}
-	return sum
 }
 
 // formatCPUTime shows milliseconds below an hour, as Slurm does.

@@ -10,7 +10,7 @@ func (p *accountReport) describe(r *jobRow) object {
 	array, index, indexes := r.jsonArray()
 	allocated, steps := []object{}, []object{}
 	if r.hasStarted() {
-		allocated = r.tresJSON()
+		allocated = r.tresJSON(r.granted())
 	}
 	if r.hasStarted() && p.showsSteps {
 		steps = append(steps, r.batchStep().stepJSON())
@@ -48,8 +48,8 @@ func (p *accountReport) describe(r *jobRow) object {
 		"nodes":            r.accountedNodes(),
 		"allocation_nodes": r.allocatedNodes(),
 		"constraints":      r.constraints(),
-		"required":         object{"CPUs": r.cpus(), "memory_per_node": numberOf(r.megabytesPerNode()), "memory_per_cpu": jsonNumber{}},
-		"tres":             object{"requested": r.tresJSON(), "allocated": allocated},
+		"required":         object{"CPUs": r.requested().cpus, "memory_per_node": numberOf(r.megabytesPerNode()), "memory_per_cpu": jsonNumber{}},
+		"tres":             object{"requested": r.tresJSON(r.requested()), "allocated": allocated},
 
 		"working_directory": r.workDir(),
 		"stdin_expanded":    r.inputFile(),
@@ -71,7 +71,7 @@ func (r *jobRow) stepJSON() object {
 		"nodes":     object{"count": r.nodes, "range": r.nodeList, "list": append([]string{}, r.hosts...)},
 		"tasks":     object{"count": 1},
 		"time":      object{"start": jsonTime(r.start), "end": jsonTime(r.end), "elapsed": int(r.elapsed.Seconds()), "total": r.usedCPUJSON()},
-		"tres":      object{"allocated": r.tresJSON(), "requested": object{"max": peaks}},
+		"tres":      object{"allocated": r.tresJSON(r.granted()), "requested": object{"max": peaks}},
 	}
 }
 
@@ -98,17 +98,17 @@ func (t tres) counted(count uint64) object {
 	return object{"type": t.kind, "name": t.name, "id": t.id, "count": count}
 }
 
-func (r *jobRow) tresJSON() []object {
-	all := []object{tresCPU.counted(uint64(r.cpus()))}
-	if r.memory() > 0 {
-		all = append(all, tresMemory.counted(r.memory()/megabyte))
+func (r *jobRow) tresJSON(has resources) []object {
+	all := []object{tresCPU.counted(uint64(has.cpus))}
+	if has.memory > 0 {
+		all = append(all, tresMemory.counted(has.memory/megabyte))
 	}
 	all = append(all, tresNode.counted(uint64(r.nodes)))
 	if !r.isStep {
-		all = append(all, tresBilling.counted(uint64(r.cpus())))
+		all = append(all, tresBilling.counted(uint64(has.cpus)))
 	}
-	if r.gpus() > 0 {
-		all = append(all, tresGPU.counted(uint64(r.gpus())))
+	if has.gpus > 0 {
+		all = append(all, tresGPU.counted(uint64(has.gpus)))
 	}
 	return all
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -23,8 +22,9 @@ func newSeff(c *base.Globals) *cobra.Command {
 		Long: `Show the efficiency of a job in the format of Slurm's seff, with additional lines for GPUs. For an
 array, the command shows each task that has run. To see a single task, specify it, as in 7_3.
 
-CPU time covers only the job's last attempt. Memory is the highest peak usage of any node or rank. The
-GPU figures come from the job's hosts, which keep them for as long as they keep the job's output.`,
+The job is measured against the CPUs and memory that it was granted. CPU time covers the attempts since
+the last requeue, except those that lost a host. Memory is the highest peak usage of any node or rank.
+The GPU figures come from the job's hosts, which keep them for as long as they keep the job's output.`,
 		Example: "  muster seff 7\n  muster seff 26 | tail +3",
 	}, syntax{options: options}, runSeff)
 }
@@ -62,6 +62,7 @@ func runSeff(k *call) error {
 // printEfficiency writes the report on one job or task.
 func (r *jobRow) printEfficiency(ctx context.Context, t *render.Buffer, cluster *client.Cluster) {
 	t.Line("Job ID: %s", r.id())
+	t.Line("Cluster: %s", clusterName)
 	t.Line("User/Group: %s/%s", render.OneLine(r.user), render.OneLine(r.group()))
 	state := r.state.name
 	if r.state.hasEnded() {
@@ -87,12 +88,11 @@ func (r *jobRow) printEfficiency(ctx context.Context, t *render.Buffer, cluster 
 }
 
 func (r *jobRow) printCPUEfficiency(t *render.Buffer) {
-	if len(r.worlds) == 0 {
-		t.Line("CPU Efficiency: not available, since the history does not keep CPU times")
+	if len(r.worlds) == 0 && !r.isBilled() {
+		t.Line("CPU Efficiency: not available, since the history has no CPU times of this job")
 		return
 	}
-	used := r.usedCPU()
-	held := r.elapsed * time.Duration(r.cpus())
+	used, held := r.measuredCPU()
 	t.Line("CPU Utilized: %s", formatClock(used))
 	t.Line("CPU Efficiency: %.2f%% of %s core-walltime", percent(used.Seconds(), held.Seconds()), formatClock(held))
 }
@@ -103,7 +103,7 @@ func (r *jobRow) printMemoryEfficiency(t *render.Buffer) {
 		return
 	}
 	t.Line("Memory Utilized: %s", decimalSize(float64(r.peakMemory)))
-	limit := float64(r.memory()) / float64(r.ranks())
+	limit := float64(r.memoryOfPeakRank())
 	if limit == 0 {
 		t.Line("Memory Efficiency: not available, since the job did not request memory")
 		return

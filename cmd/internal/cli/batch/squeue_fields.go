@@ -77,7 +77,7 @@ func queueFields() fieldTable[*jobRow] {
 		textual("x", "excnodes", "EXC_NODES", isDetail, func(r *jobRow) string { return slurm.FoldHosts(r.spec.GetAvoidHosts()) }),
 		textual("f", "feature", "FEATURES", freeDetail, func(r *jobRow) string { return featuresOf(r.spec.GetOn()) }),
 		counted("C", "numcpus", "CPUS", isDetail, (*jobRow).cpus),
-		counted("c", "mincpus", "MIN_CPUS", isDetail, func(r *jobRow) int { return r.cpus() / r.nodes }),
+		counted("c", "mincpus", "MIN_CPUS", isDetail, (*jobRow).minCPUsPerNode),
 		counted("", "numtasks", "TASKS", isDetail, (*jobRow).tasks),
 		counted("", "cpus-per-task cpuspertask", "CPUS_PER_TASK", isDetail, (*jobRow).cpusPerTask),
 		counted("", "ntpernode", "NTASKS_PER_NODE", isDetail, (*jobRow).tasksPerNode),
@@ -86,8 +86,8 @@ func queueFields() fieldTable[*jobRow] {
 		textual("h", "oversubscribe shared", "OVER_SUBSCRIBE", isDetail, (*jobRow).sharing),
 		textual("O", "contiguous", "CONTIGUOUS", plain, fixed[*jobRow]("0")),
 		textual("d", "mintmpdisk", "MIN_TMP_DISK", plain, fixed[*jobRow]("0")),
-		textual("m", "minmemory", "MIN_MEMORY", isDetail, func(r *jobRow) string { return formatSize(r.memory()/uint64(r.nodes), "") }).
-			orderedBy(func(r *jobRow) int64 { return int64(r.memory()) / int64(r.nodes) }),
+		textual("m", "minmemory", "MIN_MEMORY", isDetail, func(r *jobRow) string { return formatSize(r.minMemoryPerNode(), "") }).
+			orderedBy(func(r *jobRow) int64 { return int64(r.minMemoryPerNode()) }),
 		textual("b", "tres-per-node gres", "TRES_PER_NODE", isDetail, func(r *jobRow) string { return cmp.Or(r.gresPerNode(), "N/A") }),
 		textual("", "tres-alloc tres", "TRES_ALLOC", isDetail, (*jobRow).tres),
 
@@ -153,7 +153,7 @@ func (r *jobRow) workDir() string {
 
 func (r *jobRow) cpusPerTask() int         { return max(r.batch().Count("SLURM_CPUS_PER_TASK"), 1) }
 func (r *jobRow) tasksPerNode() int        { return r.batch().Count("SLURM_NTASKS_PER_NODE") }
-func (r *jobRow) megabytesPerNode() uint64 { return r.memory() / megabyte / uint64(r.nodes) }
+func (r *jobRow) megabytesPerNode() uint64 { return r.minMemoryPerNode() / megabyte }
 func (r *jobRow) constraints() string      { return withoutNull(featuresOf(r.spec.GetOn())) }
 
 // isUnattended is Slurm's BatchFlag: the job is not from salloc, srun or `muster shell`.
@@ -223,21 +223,25 @@ func (r *jobRow) expectedEnd() time.Time {
 }
 
 func (r *jobRow) gresPerNode() string {
-	if r.gpus() == 0 {
+	gpus := r.requested().gpus
+	if gpus == 0 {
 		return ""
 	}
-	return fmt.Sprintf("gres:gpu:%d", r.gpus()/r.nodes)
+	return fmt.Sprintf("gres:gpu:%d", gpus/r.nodes)
 }
 
-// tres lists a job's "trackable resources", as Slurm calls them, in the order of squeue.
-func (r *jobRow) tres() string {
-	text := fmt.Sprintf("cpu=%d", r.cpus())
-	if r.memory() > 0 {
-		text += ",mem=" + formatSize(r.memory(), "")
+func (r *jobRow) tres() string          { return r.queuedTRES(r.granted()) }
+func (r *jobRow) requestedTRES() string { return r.queuedTRES(r.requested()) }
+
+// queuedTRES lists "trackable resources", as Slurm calls them, in the order of squeue.
+func (r *jobRow) queuedTRES(has resources) string {
+	text := fmt.Sprintf("cpu=%d", has.cpus)
+	if has.memory > 0 {
+		text += ",mem=" + formatSize(has.memory, "")
 	}
-	text += fmt.Sprintf(",node=%d,billing=%d", r.nodes, r.cpus())
-	if r.gpus() > 0 {
-		text += fmt.Sprintf(",gres/gpu=%d", r.gpus())
+	text += fmt.Sprintf(",node=%d,billing=%d", r.nodes, has.cpus)
+	if has.gpus > 0 {
+		text += fmt.Sprintf(",gres/gpu=%d", has.gpus)
 	}
 	return text
 }
