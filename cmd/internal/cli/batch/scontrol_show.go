@@ -281,7 +281,8 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 		values["array"] += fmt.Sprintf("ArrayTaskThrottle=%d ", limit)
 	}
 	if withShares && r.hasStarted() {
-		values["shares"] = fmt.Sprintf("%s Mem=%d GRES=gpu:%d", r.nodeList, r.megabytesPerNode(), r.gpus()/r.nodes)
+		each := r.granted().shareOfNode(r.nodes)
+		values["shares"] = fmt.Sprintf("%s Mem=%d GRES=gpu:%d", r.nodeList, each.memory/megabyte, each.gpus)
 	}
 	return values
 }

@@ -60,14 +60,14 @@ func (r *jobRow) queueJSON() object {
 		"excluded_nodes":        slurm.FoldHosts(r.spec.GetAvoidHosts()),
 		"features":              r.constraints(),
 		"cpus":                  numberOf(r.cpus()),
-		"minimum_cpus_per_node": numberOf(r.cpus() / r.nodes),
+		"minimum_cpus_per_node": numberOf(r.minCPUsPerNode()),
 		"cpus_per_task":         numberOf(r.cpusPerTask()),
 		"tasks":                 numberOf(r.tasks()),
 		"tasks_per_node":        numberOf(r.tasksPerNode()),
 		"memory_per_node":       numberOf(r.megabytesPerNode()),
 		"memory_per_cpu":        jsonNumber{},
 		"tres_per_node":         strings.Replace(r.gresPerNode(), ":", "/", 1), // 24.11 writes gres/gpu:2
-		"tres_req_str":          r.tres(),
+		"tres_req_str":          r.requestedTRES(),
 		"tres_alloc_str":        only((*jobRow).hasStarted, (*jobRow).tres)(r),
 
 		"batch_flag":                r.isUnattended(),
@@ -88,10 +88,11 @@ func (r *jobRow) resourcesJSON() object {
 	}
 	// Slurm counts as used what the steps of a job have reserved. The servers do not know about
 	// steps or cores, so all resources count as used, and the list of sockets is empty.
-	cpus := object{"count": r.cpus() / r.nodes, "used": r.cpus() / r.nodes}
-	memory := object{"allocated": r.megabytesPerNode(), "used": r.megabytesPerNode()}
 	var allocation []object
 	for i, name := range r.hosts {
+		has := r.grantedOn(i)
+		cpus := object{"count": has.cpus, "used": has.cpus}
+		memory := object{"allocated": has.memory / megabyte, "used": has.memory / megabyte}
 		allocation = append(allocation, object{"index": i, "name": name, "cpus": cpus, "memory": memory, "sockets": []object{}})
 	}
 	sharing := "ONE_ROW" // other jobs may use the node's other CPUs
