@@ -33,7 +33,7 @@ func (f *stopFlags) register(cmd *cobra.Command) {
 
 func (f *stopFlags) request(worlds []string) (*musterv1.StopRequest, error) {
 	if f.procTimeout < 0 {
-		return nil, parse.Usagef("--grace %v: specify a duration above 0", f.procTimeout)
+		return nil, parse.Usagef("--grace %v: specify a duration of 0 or more", f.procTimeout)
 	}
 	return &musterv1.StopRequest{Worlds: worlds, ProcTimeoutNs: int64(f.procTimeout), Reason: f.reason}, nil
 }

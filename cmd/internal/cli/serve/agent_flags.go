@@ -53,7 +53,7 @@ func (f *agentFlags) config(loggerName, host string, servers []string, log io.Wr
 	cfg = agent.Config{Name: host, Grace: f.grace, FollowName: host == "", FollowAddress: f.advertise == "", GuidesGloo: true}
 	cfg.Surplus = hardware.FindSurplusVariables(f.oneGPUList) // GPU variables to withhold from ranks
 	if f.grace < 0 {
-		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
+		return cfg, parse.Usagef("--grace %v: give a duration of 0 or more, such as 2m", f.grace)
 	}
 	if f.logBytes < 0 {
 		return cfg, parse.Usagef("--log-bytes %d: give 0 or more", f.logBytes)
