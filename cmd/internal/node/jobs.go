@@ -88,9 +88,10 @@ func (n *Node) sampleUsage(listed map[string]*musterv1.WorldView) map[string]met
 	return sums
 }
 
-// sampleTroubledJobs returns up to metrics.MaxListed jobs that need their owners, by name.
-func (n *Node) sampleTroubledJobs() map[string]*musterv1.JobSummary {
-	troubled := map[string]*musterv1.JobSummary{}
+// sampleJobs counts the jobs that have not ended. It also returns up to metrics.MaxListed of them
+// that need their owners, by name.
+func (n *Node) sampleJobs() (active map[musterv1.Status]int, troubled map[string]*musterv1.JobSummary) {
+	active, troubled = map[musterv1.Status]int{}, map[string]*musterv1.JobSummary{}
 	q := &musterv1.ListJobsRequest{Brief: true}
 	for {
 		list, _ := fsm.NewJobList(q, 0) // only an invalid page token is refused
@@ -98,13 +99,14 @@ func (n *Node) sampleTroubledJobs() map[string]*musterv1.JobSummary {
 		page := list.Answer()
 		n.system.MarkTrouble(page.Jobs...)
 		for _, job := range page.Jobs {
+			active[job.Status]++
 			if job.Trouble != nil && len(troubled) < metrics.MaxListed {
 				troubled[job.Job] = job
 			}
 		}
 		q.PageToken = page.NextPageToken
-		if q.PageToken == "" || len(troubled) == metrics.MaxListed {
-			return troubled
+		if q.PageToken == "" {
+			return active, troubled
 		}
 	}
 }

@@ -132,7 +132,7 @@ func (n *Node) sample() *metrics.Sample {
 		s.Usage = n.sampleUsage(s.Worlds)
 		s.Troubled = n.sampleHosts(&musterv1.HostsRequest{InTrouble: true})
 		s.Idle = n.system.IdleJobs()
-		s.TroubledJobs = n.sampleTroubledJobs()
+		s.ActiveJobs, s.TroubledJobs = n.sampleJobs()
 	}
 	if notAfter, _ := n.cfg.Own.Status(); !notAfter.IsZero() {
 		s.CertificateEnd = notAfter.Unix()

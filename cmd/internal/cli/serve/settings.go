@@ -15,7 +15,7 @@ var settingUsage = map[string]string{
 	"lease":           "time without a heartbeat after which a proc expires or a host is considered lost",
 	"grace": "extra time for members to reconnect to a new leader; " +
 		"not related to a world's --grace, whose cluster setting is proc-timeout",
-	"delivery-timeout":  "time limit for delivering an order to a host or member",
+	"delivery-timeout":  "timeout for a message between members that use the Go SDK; must be at least the lease",
 	"start-timeout":     "time limit for a world to become live after it is assigned hosts",
 	"eviction-timeout":  "time that a world can be unhealthy before it is stopped, or never",
 	"proc-timeout":      "time that a proc has to exit after it is asked to stop",

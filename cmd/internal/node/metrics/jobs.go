@@ -20,6 +20,7 @@ type Host struct {
 }
 
 var ofJobs = []metric{
+	{"muster_active_jobs", gauge, []string{"state"}, "Jobs of all kinds that have not ended, by status.", activeJobs},
 	{"muster_job_trouble", gauge, []string{"kind", "name", "owner", "team"}, "Always 1. A job that needs its owner, and why.", troubledJobs},
 	perWorld("muster_world_failure", gauge, "Always 1. How a world has failed.", worldFailure, "cause"),
 	perWorld("muster_world_state", gauge, "Always 1. The status of a world, and its team.", func(w *musterv1.WorldView, out emit) {
@@ -59,6 +60,20 @@ var jobStatuses = []musterv1.Status{
 func jobsByStatus(s *Sample, out emit) {
 	for _, status := range jobStatuses {
 		out(float64(s.Jobs[status]), enumLabel(status, "STATUS_"))
+	}
+}
+
+var activeStatuses = []musterv1.Status{
+	musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_LIVE,
+	musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_RESTARTING, musterv1.Status_STATUS_STOPPING,
+}
+
+func activeJobs(s *Sample, out emit) {
+	if s.ActiveJobs == nil {
+		return
+	}
+	for _, status := range activeStatuses {
+		out(float64(s.ActiveJobs[status]), enumLabel(status, "STATUS_"))
 	}
 }
 

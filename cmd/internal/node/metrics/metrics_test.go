@@ -48,6 +48,7 @@ func full() *Sample {
 		},
 		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8, Failure: musterv1.Failure_FAILURE_HOST}},
 		Hosts:  hosts, Troubled: hosts,
+		ActiveJobs: map[musterv1.Status]int{musterv1.Status_STATUS_STARTING: 3},
 		TroubledJobs: map[string]*musterv1.JobSummary{
 			"j": {Job: "j", Owner: "ann", Team: "red", Trouble: &musterv1.Trouble{Kind: musterv1.Trouble_KIND_CRASH_LOOP}},
 		},
@@ -143,6 +144,7 @@ func TestValues_ComeFromTheSample(t *testing.T) {
 		"muster_scheduler_plans_total": 6, "muster_scheduler_plan_seconds_total": 0.25, "muster_scheduler_placements_total": 4,
 		"muster_scheduler_preemptions_total": 3, "muster_scheduler_refusals_total": 2,
 		"muster_state_gpus_out": 2, "muster_host_gpu_out 1 h fault": 1, "muster_host_gpu_out 2 h cordon": 1, "muster_idle_gpus": 9,
+		"muster_active_jobs starting": 3, "muster_active_jobs live": 0,
 		"muster_job_trouble crash_loop j ann red": 1, "muster_world_failure host w": 1,
 		"muster_host_gpu_faults_total h": 3, "muster_host_drain_in_seconds h": 60, "muster_world_gpu_busy_ratio w": 0.8,
 	} {

@@ -27,8 +27,10 @@ type Sample struct {
 	Waited       time.Duration
 	// OrdersDue is the number of unconfirmed orders.
 	OrdersDue int
-	// Jobs counts the living and the ended jobs.
+	// Jobs counts the living and the ended arrays and jobs of roles.
 	Jobs map[musterv1.Status]int
+	// ActiveJobs counts the living jobs of all kinds. It is nil except on the leader.
+	ActiveJobs map[musterv1.Status]int
 	// Stragglers are the ranks of all worlds that are slower than the others.
 	Stragglers []fsm.Straggler
 	// Watched are the worlds that may have a slow rank.

@@ -107,7 +107,7 @@ var ofState = []metric{
 	{"muster_state_ended_worlds", gauge, nil,
 		"Ended worlds that can still be read.", value(func(s *Sample) uint32 { return s.State.GetEndedWorlds() })},
 	{"muster_state_jobs", gauge, []string{"state"},
-		"Jobs by status, with the ended ones that can still be read.", jobsByStatus},
+		"Arrays, jobs with roles and jobs with dependencies by status, with the ended ones that can still be read.", jobsByStatus},
 	{"muster_state_members", gauge, nil,
 		"Procs and hosts.", value(members)},
 	{"muster_state_hosts", gauge, []string{"state"},
