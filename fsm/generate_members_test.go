@@ -81,6 +81,7 @@ func (g *generator) report() *musterv1.ReportBatch {
 		if g.rng.IntN(4) == 0 {
 			r.FailedActors = g.failedActors()
 		}
+		r.ListsAllFailed = g.State.MachineVersion() >= 7 && g.State.Number()%3 == 0
 		b.Reports = append(b.Reports, r)
 		if len(r.FailedActors) > 0 && g.State.Number()%2 == 0 { // some of them recover at once
 			b.Reports = append(b.Reports, &musterv1.ProcReport{Proc: r.Proc, RecoveredActors: r.FailedActors[:1]})

@@ -35,7 +35,7 @@ import (
 // their own verdicts, in rules_runs.go.
 //
 // Scripts in testdata: report_after_new_incarnation.txt, failed_actors.txt,
-// hosts_failed_actors.txt, recovered_actors.txt, member_ends.txt, impostors.txt.
+// hosts_failed_actors.txt, recovered_actors.txt, actor_state.txt, member_ends.txt, impostors.txt.
 
 // applyReport applies the reports that the leader has collected, and returns their verdicts.
 func (s *State) applyReport(b *musterv1.ReportBatch) *musterv1.Outcome {
@@ -94,8 +94,7 @@ func (s *State) applyProcReport(r *musterv1.ProcReport) *musterv1.Verdict {
 	if r.HeldOrder != 0 { // a host reports failed actors, until the program speaks for itself
 		v := s.HeldVerdict(r.Proc, r.HeldOrder)
 		if v == nil && rec.isAlive() && !rec.programJoined {
-			rec = s.noteRecoveredActors(w, slot, rec, r.RecoveredActors)
-			s.noteFailedActors(w, slot, rec, r.FailedActors)
+			s.noteActors(w, slot, rec, r)
 		}
 		return v
 	}
@@ -114,8 +113,7 @@ func (s *State) applyProcReport(r *musterv1.ProcReport) *musterv1.Verdict {
 	if v != nil {
 		return v
 	}
-	rec = s.noteRecoveredActors(w, slot, rec, r.RecoveredActors)
-	rec = s.noteFailedActors(w, slot, rec, r.FailedActors)
+	rec = s.noteActors(w, slot, rec, r)
 	s.applyOwnEnd(w, slot, rec, r)
 	return nil
 }
@@ -151,6 +149,41 @@ func (s *State) renewLease(slot Slot, role musterv1.Role) {
 
 // maxFailedActors is the number of failed actors that the record of a member lists.
 const maxFailedActors = 64
+
+// noteActors applies what a report says about actors, and returns the present record of the member.
+// A report usually has changes. After a rejoin it lists all failed actors instead, since a restore
+// may have undone changes, and a new incarnation starts without failed actors.
+func (s *State) noteActors(w *world, slot Slot, rec *record, r *musterv1.ProcReport) *record {
+	recovered := r.RecoveredActors
+	if r.ListsAllFailed && s.follows(membersReportActorState) {
+		rec = s.forgetUnlistedActors(w, slot, rec)
+		recovered = failuresNotIn(rec.failedActors(), r.FailedActors)
+	}
+	rec = s.noteRecoveredActors(w, slot, rec, recovered)
+	return s.noteFailedActors(w, slot, rec, r.FailedActors)
+}
+
+// forgetUnlistedActors forgets that more actors have failed than the record of a member lists, and
+// returns the present record.
+func (s *State) forgetUnlistedActors(w *world, slot Slot, rec *record) *record {
+	if rec.failedActorCount() <= maxFailedActors {
+		return rec
+	}
+	rec = rec.clone()
+	rec.setFailedActors(rec.failedActors(), uint32(len(rec.failedActors())))
+	s.replaceMember(w, slot, rec)
+	return rec
+}
+
+// failuresNotIn returns the stored failures that a member no longer reports. An actor that is
+// reported with another cause has recovered, and has then failed again.
+func failuresNotIn(stored, reported []*musterv1.FailedActor) []*musterv1.FailedActor {
+	return slices.DeleteFunc(slices.Clone(stored), func(old *musterv1.FailedActor) bool {
+		return slices.ContainsFunc(reported, func(f *musterv1.FailedActor) bool {
+			return clipTo(f.Actor, MaxName) == old.Actor && f.Pid == old.Pid && clip(f.Cause) == old.Cause
+		})
+	})
+}
 
 // noteFailedActors stores the first cause of each failed actor, and returns the present record of
 // the member. One failed actor makes the member unhealthy. Only the first new actor of a report

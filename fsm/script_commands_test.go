@@ -78,6 +78,13 @@ func (s *script) command(words []string) (*musterv1.Command, error) {
 			report.RecoveredActors = append(report.RecoveredActors, &musterv1.FailedActor{Actor: actor})
 		}
 		return &musterv1.Command{Body: &musterv1.Command_Report{Report: &musterv1.ReportBatch{Reports: []*musterv1.ProcReport{report}}}}, nil
+	case "actors": // all failed actors of a member, each as name:cause
+		report := &musterv1.ProcReport{Proc: s.ref(args[0]), HeldOrder: s.optional(o, "held", args[0]), ListsAllFailed: true}
+		for _, failure := range args[1:] {
+			actor, cause, _ := strings.Cut(failure, ":")
+			report.FailedActors = append(report.FailedActors, &musterv1.FailedActor{Actor: actor, Cause: cause})
+		}
+		return &musterv1.Command{Body: &musterv1.Command_Report{Report: &musterv1.ReportBatch{Reports: []*musterv1.ProcReport{report}}}}, nil
 	case "says":
 		health := musterv1.Health(musterv1.Health_value["HEALTH_"+strings.ToUpper(args[1])])
 		return &musterv1.Command{Body: &musterv1.Command_Report{Report: &musterv1.ReportBatch{Reports: []*musterv1.ProcReport{{

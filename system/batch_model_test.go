@@ -23,6 +23,7 @@ import (
 type model struct {
 	sessions []*modelSession
 	waiting  []*modelSession // in order of their tickets
+	onActors map[subject]int // the last of sessions that has reported on the actors of a subject
 }
 
 type modelSession struct {
@@ -117,7 +118,7 @@ func (m *model) take(st *fsm.State) *modelBatch {
 	}
 	for _, s := range m.waiting {
 		for _, r := range s.detailed {
-			b.want.Reports = append(b.want.Reports, r)
+			b.want.Reports = append(b.want.Reports, m.withoutDelayed(r, s))
 			b.explicit[subjectOf(r.GetProc(), r.GetHeldOrder())] = s
 		}
 	}
@@ -148,6 +149,20 @@ func (m *model) take(st *fsm.State) *modelBatch {
 	}
 	m.waiting = nil
 	return b
+}
+
+// withoutDelayed drops the actors of a report if a later session has reported on them.
+func (m *model) withoutDelayed(r *musterv1.ProcReport, s *modelSession) *musterv1.ProcReport {
+	about, session := subjectOf(r.GetProc(), r.GetHeldOrder()), slices.Index(m.sessions, s)
+	switch {
+	case len(r.FailedActors) == 0:
+	case session < m.onActors[about]:
+		r = proto.CloneOf(r)
+		r.FailedActors = nil
+	default:
+		m.onActors[about] = session
+	}
+	return r
 }
 
 // messages returns the expected messages to each session after the entry is applied.
@@ -222,7 +237,7 @@ func againstModel(t *testing.T, rng *rand.Rand, seen map[string]int) {
 	}
 	join(&musterv1.JoinRequest{World: "v", Rank: 30, Key: "k", Mode: musterv1.Mode_MODE_DETACHED})
 
-	m := &model{}
+	m := &model{onActors: map[subject]int{}}
 	for i := range 6 {
 		s := &modelSession{name: fmt.Sprint("s", i), roster: map[group]map[uint32]uint64{}, alive: map[group][]uint32{}}
 		var members []*musterv1.HelloMember

@@ -3,6 +3,7 @@ package system
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"muster/fsm"
@@ -29,9 +30,11 @@ const (
 // collector batches the reports of all sessions for the next entry. It keeps at most one waiting
 // report per session and merges newer ones into it, so that a heartbeat is never refused.
 type collector struct {
-	state    State
-	poke     func()
-	maxDelay time.Duration
+	state     State
+	poke      func()
+	maxDelay  time.Duration
+	reporters atomic.Uint64 // the serial of the latest one
+	actors    actorReporters
 
 	mu        sync.Mutex
 	queue     []*reporter // ascending tickets
@@ -103,6 +106,7 @@ func (c *collector) take(space int) *batch {
 	if b == nil {
 		return nil
 	}
+	c.actors.prune(c.state)
 	b.expand()
 	for more := true; more; {
 		c.state.Read(func(s *fsm.State) { more = b.pack(s) })

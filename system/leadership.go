@@ -378,4 +378,7 @@ func (l *leadership) applied(e fsm.Effects) {
 		l.sessions.SendVerdict(v)
 	}
 	l.announceEnds(e)
+	if sessions, ok := l.sessions.(settingsSender); ok && e.Pool.Rules {
+		go sessions.SendSettings() // it reads the state, whose lock is held now
+	}
 }

@@ -30,7 +30,8 @@ type reporter struct {
 	acked    func(seq uint64)
 	verdicts func([]*musterv1.Verdict)
 	members  map[group]roster
-	ranks    int // in members
+	ranks    int    // in members
+	serial   uint64 // greater for a later hello
 
 	onlyHosts bool // it speaks for no other members
 
@@ -56,6 +57,7 @@ func (c *collector) newReporter(members []*musterv1.HelloMember, acked func(uint
 	}
 	slices.SortStableFunc(subjects, func(a, b subject) int { return cmp.Compare(a.Rank, b.Rank) })
 	r := &reporter{c: c, members: map[group]roster{}, acked: acked, verdicts: verdicts, alive: map[group][]byte{}}
+	r.serial = c.reporters.Add(1)
 	for _, s := range subjects {
 		list := r.members[s.group()]
 		if n := len(list.ranks); n > 0 && list.ranks[n-1] == s.Rank { // listed twice
@@ -144,7 +146,8 @@ func (r *reporter) moveTo(b *batch, space int) (size int, all bool) {
 		r.detailedBytes -= bytes
 		n++
 	}
-	b.sessions = append(b.sessions, sessionReports{r, r.detailed[:n:n]})
+	reports := r.c.actors.withoutDelayed(r.detailed[:n:n], r.serial)
+	b.sessions = append(b.sessions, sessionReports{r, reports})
 	r.detailed = r.detailed[n:]
 	return size, len(r.detailed) == 0
 }

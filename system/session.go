@@ -46,6 +46,17 @@ func (s *Session) MachineVersion() (version uint32) {
 	return version
 }
 
+// Settings returns the present settings for members. Callers may keep the result.
+func (s *Session) Settings() *musterv1.MemberSettings {
+	settings := &musterv1.MemberSettings{}
+	s.l.state.Read(func(st *fsm.State) {
+		if st.Settings().GetOrphanStop() {
+			settings.OrphanNs = st.Settings().GetOrphanNs()
+		}
+	})
+	return settings
+}
+
 // Fleet returns the number of hosts, and the time that members have to reconnect after a leader
 // change.
 func (s *Session) Fleet() (hosts int, grace time.Duration) {

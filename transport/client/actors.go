@@ -15,13 +15,18 @@ import (
 // A repeated report must not undo a later one. So a report contains only failures or only
 // recoveries, and the other kind waits for its acknowledgement. For example, an actor that fails,
 // recovers and fails again takes three reports, and the cluster emits three events.
+//
+// Changes are not enough, since a restore undoes those after its backup, and a new incarnation
+// starts without failed actors. So a member also keeps the state that its acknowledged changes add
+// up to, and reports that first whenever it has joined again: see actor_state.go.
 
 // maxActorChanges is how many actors one report may contain, so no more may be pending.
 const maxActorChanges = 64
 
 // ReportFailure reports that an actor of this member, "name" or "name[pid]", has failed. The member
-// is then unhealthy until [Member.ReportRecovery], or until it gets a new incarnation. A world that
-// stays unhealthy is evicted after its eviction timeout.
+// is then unhealthy until [Member.ReportRecovery], or until another member takes its rank. A world
+// that stays unhealthy is evicted after its eviction timeout. Under rules before version 7, the
+// cluster may also forget the failure when the member joins again.
 //
 // ReportFailure sends the first KiB of the cause and does not wait for an answer. It returns an
 // error if the name is malformed, or if 64 reports are pending because no leader answers.
@@ -79,7 +84,7 @@ func (m *Member) reportRecovery(ctx context.Context, rank *Rank, proc id.ProcID,
 func (m *Member) addActorChange(change actorChange) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.actors.pending) >= maxActorChanges {
+	if len(m.actors.pending)-m.actors.pendingStates() >= maxActorChanges {
 		return false
 	}
 	m.actors.added++
@@ -91,25 +96,53 @@ func (m *Member) addActorChange(change actorChange) bool {
 // actorChanges are the changes that no acknowledged report contains yet, oldest first.
 type actorChanges struct {
 	pending []actorChange
-	added   uint64 // all changes so far
+	added   uint64      // all changes so far
+	own     *actorState // of the member itself; nil until a change was acknowledged
 }
 
-// actorChange is the failure or the recovery of an actor.
+// actorChange is the failure or the recovery of an actor, or else the state of all actors.
 type actorChange struct {
 	rank      *Rank // that a host runs; nil for an actor of the member itself
 	actor     *musterv1.FailedActor
-	recovered chan error // receives the outcome of a recovery; nil for a failure
+	recovered chan error  // receives the outcome of a recovery; nil for a failure
+	state     *actorState // set instead of actor
 }
 
 func (c actorChange) isRecovery() bool { return c.recovered != nil }
+
+func (c actorChange) isState() bool { return c.state != nil }
+
+// size returns how much of maxActorChanges the change takes in a report.
+func (c actorChange) size() int {
+	if c.isState() {
+		return min(max(len(c.state.failed), 1), maxActorChanges)
+	}
+	return 1
+}
+
+// requiredRules returns the oldest version of the rules that does not ignore the change.
+func (c actorChange) requiredRules() uint32 {
+	report := &musterv1.ProcReport{ListsAllFailed: c.isState()}
+	if c.isRecovery() {
+		report.RecoveredActors = []*musterv1.FailedActor{c.actor}
+	}
+	needed, _ := version.Needed(report)
+	return needed
+}
 
 // settled returns the number of changes that are no longer pending.
 func (a *actorChanges) settled() uint64 { return a.added - uint64(len(a.pending)) }
 
 // next returns the changes for the next report, and their number together with all earlier ones.
 func (a *actorChanges) next() (changes []actorChange, through uint64) {
-	n := 0
-	for n < len(a.pending) && a.pending[n].isRecovery() == a.pending[0].isRecovery() {
+	n, size := 0, 0
+	for _, change := range a.pending {
+		first := a.pending[0]
+		isSameKind := change.isRecovery() == first.isRecovery() && change.isState() == first.isState()
+		size += change.size()
+		if !isSameKind || size > maxActorChanges {
+			break
+		}
 		n++
 	}
 	return a.pending[:n], a.settled() + uint64(n)
@@ -118,6 +151,7 @@ func (a *actorChanges) next() (changes []actorChange, through uint64) {
 // acknowledge drops the changes that were added first, up to the given count.
 func (a *actorChanges) acknowledge(count uint64) {
 	for a.settled() < count {
+		a.remember(a.pending[0])
 		a.settleFirst(nil)
 	}
 }
@@ -129,10 +163,12 @@ func (a *actorChanges) settleFirst(err error) {
 	a.pending = a.pending[1:]
 }
 
-// rejectUnsupported fails the next recoveries if the rules in force would ignore them.
+// rejectUnsupported drops the next states and fails the next recoveries, if the rules in force
+// would ignore them.
 func (a *actorChanges) rejectUnsupported(rules uint32) {
-	for len(a.pending) > 0 && a.pending[0].isRecovery() {
-		needed, _ := version.Needed(&musterv1.ProcReport{RecoveredActors: []*musterv1.FailedActor{a.pending[0].actor}})
+	rules = max(rules, 1) // old servers do not announce their version
+	for len(a.pending) > 0 {
+		needed := a.pending[0].requiredRules()
 		if rules >= needed {
 			return
 		}
@@ -141,14 +177,23 @@ func (a *actorChanges) rejectUnsupported(rules uint32) {
 	}
 }
 
-// reportsOf divides changes into a report of the member itself, and reports about its ranks.
-func reportsOf(changes []actorChange) (own *musterv1.ProcReport, ranks []*musterv1.ProcReport) {
+// reportsOf divides changes into a report with those of the member itself, and further reports.
+// These have the changes of its ranks, and all states.
+func reportsOf(self *musterv1.ProcRef, changes []actorChange) (own *musterv1.ProcReport, more []*musterv1.ProcReport) {
 	own = &musterv1.ProcReport{}
 	for _, change := range changes {
+		proc, heldOrder := self, uint64(0)
+		if change.rank != nil {
+			proc, heldOrder = change.rank.proc(), change.rank.Number
+		}
+		if change.isState() {
+			more = append(more, change.state.reports(proc, heldOrder)...)
+			continue
+		}
 		report := own
 		if change.rank != nil {
-			report = &musterv1.ProcReport{Proc: change.rank.proc(), HeldOrder: change.rank.Number}
-			ranks = append(ranks, report)
+			report = &musterv1.ProcReport{Proc: proc, HeldOrder: heldOrder}
+			more = append(more, report)
 		}
 		if change.isRecovery() {
 			report.RecoveredActors = append(report.RecoveredActors, change.actor)
@@ -156,5 +201,5 @@ func reportsOf(changes []actorChange) (own *musterv1.ProcReport, ranks []*muster
 			report.FailedActors = append(report.FailedActors, change.actor)
 		}
 	}
-	return own, ranks
+	return own, more
 }

@@ -22,7 +22,8 @@ type Rank struct {
 	// Order describes the program. It must not be changed. Its MasterPort is set.
 	Order *musterv1.SpawnOrder
 
-	host *hosting
+	host   *hosting
+	actors *actorState // guarded by host.member.mu; nil until a change was acknowledged
 
 	// Guarded by host.mu.
 	refused  *musterv1.Exit // not nil if Accept or the check failed

@@ -24,6 +24,8 @@ type Member struct {
 	done   chan struct{}
 	// wake makes the session send what is new without waiting for the next report.
 	wake chan struct{}
+	// orphanChanged makes endIfOrphaned read the orphan timeout again.
+	orphanChanged chan struct{}
 	// membershipSlot is held while the member joins again or leaves, so that the two do not overlap.
 	membershipSlot chan struct{}
 	handlers       sync.WaitGroup
@@ -42,7 +44,8 @@ type Member struct {
 	offer   *musterv1.HostSpec // replaces that of cfg after AddHostFeature
 	lease   time.Time          // its end, by Client.now
 	leaving bool
-	highest uint64 // the highest order that was accepted
+	orphan  time.Duration // see OrphanTimeout
+	highest uint64        // the highest order that was accepted
 	stop    stopping
 	actors  actorChanges
 	end     *musterv1.ProcReport // of Complete or Fail; nil before
@@ -55,6 +58,7 @@ func newMember(c *Client, cfg MemberConfig, handlers map[listening]MessageHandle
 		client: c, cfg: cfg, done: make(chan struct{}), wake: make(chan struct{}, 1), membershipSlot: make(chan struct{}, 1),
 	}
 	m.address = cfg.Address
+	m.orphanChanged = make(chan struct{}, 1)
 	m.ctx, m.cancel = context.WithCancelCause(c.ctx)
 	m.posts, m.inbox, m.interests = newPostbox(m.poke), newInbox(m), newInterests()
 	m.progress = newProgressFile(cfg)
@@ -81,6 +85,7 @@ func (m *Member) setMembership(now membership) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.joined, m.refused = now, nil
+	m.setOrphanTimeout(now.GetOrphanNs())
 	m.lease = now.sent.Add(time.Duration(now.GetTimeouts().GetLeaseNs()))
 	// Orders are numbered by the state, so new ones are higher than those of earlier incarnations.
 	m.highest = max(m.highest, now.GetHighestOrder())
@@ -367,6 +372,7 @@ func (m *Member) rejoin(expired bool) error {
 	}
 	if err == nil {
 		m.setMembership(now)
+		m.restateActors()
 	}
 	<-m.membershipSlot
 	if expired && RefusalOf(err).GetReason() == musterv1.Reason_REASON_STALE {

@@ -39,6 +39,8 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 		}
 	case *musterv1.SessionResponse_Servers:
 		s.member.client.standBy(body.Servers.GetAddresses())
+	case *musterv1.SessionResponse_Settings:
+		s.member.adoptSettings(body.Settings)
 	case *musterv1.SessionResponse_Signal:
 		s.signal(body.Signal)
 	case *musterv1.SessionResponse_Notices:
@@ -80,6 +82,7 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	}
 	c.identity.renewPass(welcome.GetPass())
 	c.standBy(welcome.GetServers())
+	m.adoptSettings(welcome.GetSettings())
 	// A member that has expired gets a welcome, too. The verdict follows it.
 	inDoubt := !m.hasLease()
 	if s.epoch == leader.GetEpoch() {

@@ -93,15 +93,15 @@ func (s *session) report() {
 	changes, through := m.actors.next()
 	proc, end := m.joined.GetProc(), m.endAfter(through)
 	m.mu.Unlock()
-	own, ofRanks := reportsOf(changes)
+	own, more := reportsOf(proc, changes)
+	report.Reports = more // before the end of the member, after which the cluster ignores reports
 	if len(own.FailedActors)+len(own.RecoveredActors) > 0 || end != nil {
 		own.Proc, own.Health, own.Cause = proc, end.GetHealth(), end.GetCause()
-		report.Reports = []*musterv1.ProcReport{own}
+		report.Reports = append(report.Reports, own)
 	} else {
 		runs := id.AppendRuns(nil, []uint32{proc.GetRank()})
 		report.Alive = []*musterv1.RankRuns{{World: proc.GetWorld(), Role: proc.GetRole(), Runs: runs}}
 	}
-	report.Reports = append(report.Reports, ofRanks...)
 	s.unacked = append(s.unacked, sentReport{seq: s.seq, sent: m.client.now(), changes: through, end: end != nil})
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Report{Report: report}})
 }

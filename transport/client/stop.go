@@ -97,12 +97,38 @@ func (m *Member) stopped() error {
 
 // OrphanTimeout returns how long the member runs without reaching a leader, counted from its last
 // acknowledged report. 0 means forever. After that the Handler stops the program, and the member
-// ends with an *Orphaned error. A host does not end by itself: its owner decides.
+// ends with an *Orphaned error. A host does not end by itself: its owner decides. The
+// timeout follows the cluster's settings, unless the leader is from an older release.
 func (m *Member) OrphanTimeout() time.Duration {
-	return time.Duration(m.membership().GetOrphanNs())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.orphan
 }
 
-// orphanCheck is how often the orphan timeout is read, because joining again may change it.
+// adoptSettings applies the settings that a leader has sent. They are nil if the leader is old.
+func (m *Member) adoptSettings(settings *musterv1.MemberSettings) {
+	if settings == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.setOrphanTimeout(settings.GetOrphanNs())
+}
+
+// setOrphanTimeout stores the cluster's orphan timeout. The member's lease may be longer than the
+// cluster's present one, and a shorter timeout could end it between two reports. m.mu must be held.
+func (m *Member) setOrphanTimeout(ns int64) {
+	if ns > 0 {
+		ns = max(ns, m.joined.GetTimeouts().GetLeaseNs())
+	}
+	m.orphan = time.Duration(ns)
+	select {
+	case m.orphanChanged <- struct{}{}:
+	default:
+	}
+}
+
+// orphanCheck is the longest pause of endIfOrphaned, whose timer stops during a suspension.
 const orphanCheck = 10 * time.Second
 
 // endIfOrphaned ends the member after its orphan timeout. It returns when the member ends.
@@ -117,7 +143,10 @@ func (m *Member) endIfOrphaned() {
 			}
 			next = min(next, limit-silent+time.Millisecond)
 		}
-		if sleep(m.ctx, next) != nil {
+		select {
+		case <-time.After(next):
+		case <-m.orphanChanged:
+		case <-m.ctx.Done():
 			return
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -46,6 +47,10 @@ type stream struct {
 	patient, veryPatient bool // see rpcstatus.PatientKey
 
 	members []id.Member // guarded by hub.mu
+
+	followsSettings bool // its client knows MemberSettings
+	settingsMu      sync.Mutex
+	settings        *musterv1.MemberSettings // the last ones that were queued; nil before the welcome
 }
 
 // Serve serves one stream until the client closes it, the term ends or the Hub closes. If this
@@ -54,6 +59,7 @@ func (h *Hub) Serve(caller *musterv1.Caller, g grpc.BidiStreamingServer[musterv1
 	s := &stream{hub: h, caller: caller, grpc: g, out: newOutbox(&h.relayed)}
 	values := metadata.ValueFromIncomingContext(g.Context(), rpcstatus.PatientKey)
 	s.patient, s.veryPatient = len(values) > 0, slices.Contains(values, rpcstatus.VeryPatient)
+	s.followsSettings = clientFollowsSettings(g.Context())
 	defer s.out.close()
 	h.awaitSuccessor(g.Context())
 	session, err := h.sys.Attach(caller, s.out.ackReports, s.out.verdicts)
@@ -229,10 +235,10 @@ func (s *stream) hello(ctx context.Context, h *musterv1.Hello) error {
 		return fmt.Errorf("hello: %w", err)
 	}
 	epoch, raftTerm := s.session.Term()
-	s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: &musterv1.Welcome{
+	s.sendWelcome(&musterv1.Welcome{
 		Epoch: epoch, RaftTerm: raftTerm, Number: number, Node: s.hub.node, Servers: s.hub.servers(), Pass: s.session.Pass(speaksFor),
 		MachineVersion: s.session.MachineVersion(),
-	}}})
+	})
 	if len(verdicts) > 0 {
 		s.out.verdicts(verdicts)
 	}

@@ -189,6 +189,10 @@ class Member:
         self._highest = max(self._highest, self._joined.highest_order)
         request.generation, request.epoch, request.take_over = self._joined.generation, self._joined.epoch, False
 
+    def _adopt(self, settings: api.MemberSettings) -> None:
+        """Follow the cluster's present settings. An orphan timeout below the lease could end a healthy member."""
+        self._joined.orphan_ns = settings.orphan_ns and max(settings.orphan_ns, self._joined.timeouts.lease_ns)
+
     def _lease_end(self) -> float:
         return self._contact + self._joined.timeouts.lease_ns / 1e9
 
@@ -372,6 +376,8 @@ class _Session:
             member._done.set()
         elif body == "servers":
             self.transport.learn(message.servers.addresses)
+        elif body == "settings":
+            member._adopt(message.settings)
         elif body == "refused":
             raise ConnectionError(message.refused.message)
         elif body == "order" and message.order.proc == self.proc:
@@ -389,6 +395,8 @@ class _Session:
         self.transport.observe(welcome.number)
         self.transport.learn(welcome.servers)
         self.transport.identity.renew_pass(getattr(welcome, "pass"))
+        if welcome.HasField("settings"):
+            self.member._adopt(welcome.settings)
         if _now() >= self.member._lease_end():  # a member that has expired gets a welcome, too; the verdict follows it
             self.heartbeat()
         elif welcome.epoch == self.member._joined.epoch:  # a restored state ignores the hello

@@ -95,9 +95,19 @@ class Members(unittest.TestCase):
 
     def test_orphaned(self):
         with self.assertRaisesRegex(muster.Ended, "orphaned"), muster.join("orphan", 0) as me:
+            renewed(me)  # the welcome would replace the timeout
             with mock.patch("muster._member._Session.report"):
                 me._joined.orphan_ns = 200_000_000
                 self.assertTrue(me.wait(PATIENCE))
+
+    def test_orphan_stop_reaches_a_member(self):
+        self.addCleanup(cli, "cluster", "set", "orphan-stop=false")
+        with muster.join("adopts", 0) as me:
+            renewed(me)
+            cli("cluster", "set", "orphan-stop=true")
+            eventually(lambda: me._joined.orphan_ns > 0)
+            cli("cluster", "set", "orphan-stop=false")
+            eventually(lambda: me._joined.orphan_ns == 0)
 
     def test_order_after_a_suspend(self):
         operator.create_world("suspend")

@@ -328,7 +328,7 @@ type JoinResponse struct {
 	// The epoch of the state. Numbers below it belong to an earlier epoch.
 	Epoch uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// How long the member keeps running without a leader, in nanoseconds since its last contact.
-	// After that it ends itself. 0 = forever.
+	// After that it ends itself. 0 = forever. MemberSettings.orphan_ns replaces it.
 	OrphanNs      int64 `protobuf:"varint,7,opt,name=orphan_ns,json=orphanNs,proto3" json:"orphan_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -616,8 +616,11 @@ type ProcReport struct {
 	// Actors that have recovered from a failure; at most 64. They are applied before `failed_actors`,
 	// and their causes are ignored. Requires rules of version 6.
 	RecoveredActors []*FailedActor `protobuf:"bytes,690,rep,name=recovered_actors,json=recoveredActors,proto3" json:"recovered_actors,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// `failed_actors` is the state of the member, and not a change: all other actors have recovered.
+	// Requires rules of version 7.
+	ListsAllFailed bool `protobuf:"varint,700,opt,name=lists_all_failed,json=listsAllFailed,proto3" json:"lists_all_failed,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ProcReport) Reset() {
@@ -690,6 +693,13 @@ func (x *ProcReport) GetRecoveredActors() []*FailedActor {
 		return x.RecoveredActors
 	}
 	return nil
+}
+
+func (x *ProcReport) GetListsAllFailed() bool {
+	if x != nil {
+		return x.ListsAllFailed
+	}
+	return false
 }
 
 // Verdict is the response to a report that the state did not simply accept.
@@ -3407,6 +3417,7 @@ type SessionResponse struct {
 	//	*SessionResponse_Notices
 	//	*SessionResponse_Exec
 	//	*SessionResponse_Pmi
+	//	*SessionResponse_Settings
 	Body isSessionResponse_Body `protobuf_oneof:"body"`
 	// Heartbeats only: the time in milliseconds over which sessions spread their return after this
 	// leader is lost. A client returns at a random moment within it, and within a quarter of its
@@ -3618,6 +3629,15 @@ func (x *SessionResponse) GetPmi() *PMIReply {
 	return nil
 }
 
+func (x *SessionResponse) GetSettings() *MemberSettings {
+	if x != nil {
+		if x, ok := x.Body.(*SessionResponse_Settings); ok {
+			return x.Settings
+		}
+	}
+	return nil
+}
+
 func (x *SessionResponse) GetReturnWithinMs() uint32 {
 	if x != nil {
 		return x.ReturnWithinMs
@@ -3727,6 +3747,11 @@ type SessionResponse_Pmi struct {
 	Pmi *PMIReply `protobuf:"bytes,243,opt,name=pmi,proto3,oneof"`
 }
 
+type SessionResponse_Settings struct {
+	// The cluster's settings have changed. It replaces Welcome.settings.
+	Settings *MemberSettings `protobuf:"bytes,700,opt,name=settings,proto3,oneof"`
+}
+
 func (*SessionResponse_Welcome) isSessionResponse_Body() {}
 
 func (*SessionResponse_AckedSeq) isSessionResponse_Body() {}
@@ -3762,6 +3787,8 @@ func (*SessionResponse_Notices) isSessionResponse_Body() {}
 func (*SessionResponse_Exec) isSessionResponse_Body() {}
 
 func (*SessionResponse_Pmi) isSessionResponse_Body() {}
+
+func (*SessionResponse_Settings) isSessionResponse_Body() {}
 
 // ServerList replaces Welcome.servers.
 type ServerList struct {
@@ -3874,8 +3901,10 @@ type Welcome struct {
 	Pass string `protobuf:"bytes,6,opt,name=pass,proto3" json:"pass,omitempty"`
 	// The version of the rules in force. A session sends nothing unasked that needs later ones.
 	MachineVersion uint32 `protobuf:"varint,300,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Absent from an older leader.
+	Settings      *MemberSettings `protobuf:"bytes,700,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
@@ -3957,6 +3986,60 @@ func (x *Welcome) GetMachineVersion() uint32 {
 	return 0
 }
 
+func (x *Welcome) GetSettings() *MemberSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// MemberSettings has the settings of the cluster that also apply to members that have joined
+// before they changed.
+type MemberSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Replaces JoinResponse.orphan_ns. A member with a longer lease waits for the end of its lease.
+	OrphanNs      int64 `protobuf:"varint,1,opt,name=orphan_ns,json=orphanNs,proto3" json:"orphan_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemberSettings) Reset() {
+	*x = MemberSettings{}
+	mi := &file_muster_v1_member_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemberSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemberSettings) ProtoMessage() {}
+
+func (x *MemberSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemberSettings.ProtoReflect.Descriptor instead.
+func (*MemberSettings) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *MemberSettings) GetOrphanNs() int64 {
+	if x != nil {
+		return x.OrphanNs
+	}
+	return 0
+}
+
 // Vacated names the runs of a place.
 type Verdict_Vacated struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3974,7 +4057,7 @@ type Verdict_Vacated struct {
 
 func (x *Verdict_Vacated) Reset() {
 	*x = Verdict_Vacated{}
-	mi := &file_muster_v1_member_proto_msgTypes[35]
+	mi := &file_muster_v1_member_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3986,7 +4069,7 @@ func (x *Verdict_Vacated) String() string {
 func (*Verdict_Vacated) ProtoMessage() {}
 
 func (x *Verdict_Vacated) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[35]
+	mi := &file_muster_v1_member_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +4136,7 @@ type Notices_Notice struct {
 
 func (x *Notices_Notice) Reset() {
 	*x = Notices_Notice{}
-	mi := &file_muster_v1_member_proto_msgTypes[36]
+	mi := &file_muster_v1_member_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4065,7 +4148,7 @@ func (x *Notices_Notice) String() string {
 func (*Notices_Notice) ProtoMessage() {}
 
 func (x *Notices_Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[36]
+	mi := &file_muster_v1_member_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4226,7 @@ type Confirm_Fetched struct {
 
 func (x *Confirm_Fetched) Reset() {
 	*x = Confirm_Fetched{}
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4155,7 +4238,7 @@ func (x *Confirm_Fetched) String() string {
 func (*Confirm_Fetched) ProtoMessage() {}
 
 func (x *Confirm_Fetched) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4198,7 +4281,7 @@ type Confirm_Prefetched struct {
 
 func (x *Confirm_Prefetched) Reset() {
 	*x = Confirm_Prefetched{}
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4293,7 @@ func (x *Confirm_Prefetched) String() string {
 func (*Confirm_Prefetched) ProtoMessage() {}
 
 func (x *Confirm_Prefetched) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4352,7 @@ type HostUsage_World struct {
 
 func (x *HostUsage_World) Reset() {
 	*x = HostUsage_World{}
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4364,7 @@ func (x *HostUsage_World) String() string {
 func (*HostUsage_World) ProtoMessage() {}
 
 func (x *HostUsage_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4380,7 +4463,7 @@ type HostUsage_Unwatched struct {
 
 func (x *HostUsage_Unwatched) Reset() {
 	*x = HostUsage_Unwatched{}
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4392,7 +4475,7 @@ func (x *HostUsage_Unwatched) String() string {
 func (*HostUsage_Unwatched) ProtoMessage() {}
 
 func (x *HostUsage_Unwatched) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4435,7 +4518,7 @@ type HostUsage_Hang struct {
 
 func (x *HostUsage_Hang) Reset() {
 	*x = HostUsage_Hang{}
-	mi := &file_muster_v1_member_proto_msgTypes[41]
+	mi := &file_muster_v1_member_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4530,7 @@ func (x *HostUsage_Hang) String() string {
 func (*HostUsage_Hang) ProtoMessage() {}
 
 func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[41]
+	mi := &file_muster_v1_member_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4496,7 +4579,7 @@ type HostUsage_Pull struct {
 
 func (x *HostUsage_Pull) Reset() {
 	*x = HostUsage_Pull{}
-	mi := &file_muster_v1_member_proto_msgTypes[42]
+	mi := &file_muster_v1_member_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4508,7 +4591,7 @@ func (x *HostUsage_Pull) String() string {
 func (*HostUsage_Pull) ProtoMessage() {}
 
 func (x *HostUsage_Pull) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[42]
+	mi := &file_muster_v1_member_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4608,7 +4691,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\bRankRuns\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
-	"\x04runs\x18\x03 \x01(\fR\x04runs\"\x95\x02\n" +
+	"\x04runs\x18\x03 \x01(\fR\x04runs\"\xc0\x02\n" +
 	"\n" +
 	"ProcReport\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
@@ -4617,7 +4700,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x06health\x18\x03 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12\x14\n" +
 	"\x05cause\x18\x04 \x01(\tR\x05cause\x12;\n" +
 	"\rfailed_actors\x18\x05 \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\x12B\n" +
-	"\x10recovered_actors\x18\xb2\x05 \x03(\v2\x16.muster.v1.FailedActorR\x0frecoveredActors\"\x81\x04\n" +
+	"\x10recovered_actors\x18\xb2\x05 \x03(\v2\x16.muster.v1.FailedActorR\x0frecoveredActors\x12)\n" +
+	"\x10lists_all_failed\x18\xbc\x05 \x01(\bR\x0elistsAllFailed\"\x81\x04\n" +
 	"\aVerdict\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.muster.v1.Verdict.KindR\x04kind\x12)\n" +
@@ -4910,7 +4994,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\atrouble\x18\x05 \x01(\tR\atrouble\"\xd9\a\n" +
+	"\atrouble\x18\x05 \x01(\tR\atrouble\"\x93\b\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -4931,7 +5015,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\rtails_receipt\x18\x0f \x01(\v2\x17.muster.v1.TailsReceiptH\x00R\ftailsReceipt\x12/\n" +
 	"\anotices\x18\xc8\x01 \x01(\v2\x12.muster.v1.NoticesH\x00R\anotices\x12+\n" +
 	"\x04exec\x18\x93\x02 \x01(\v2\x14.muster.v1.ExecOrderH\x00R\x04exec\x12(\n" +
-	"\x03pmi\x18\xf3\x01 \x01(\v2\x13.muster.v1.PMIReplyH\x00R\x03pmi\x12(\n" +
+	"\x03pmi\x18\xf3\x01 \x01(\v2\x13.muster.v1.PMIReplyH\x00R\x03pmi\x128\n" +
+	"\bsettings\x18\xbc\x05 \x01(\v2\x19.muster.v1.MemberSettingsH\x00R\bsettings\x12(\n" +
 	"\x10return_within_ms\x18\x10 \x01(\rR\x0ereturnWithinMs\x12(\n" +
 	"\x10redial_within_ms\x18\x11 \x01(\rR\x0eredialWithinMsB\x06\n" +
 	"\x04body\"*\n" +
@@ -4939,7 +5024,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"ServerList\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\":\n" +
 	"\bVerdicts\x12.\n" +
-	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\xc0\x01\n" +
+	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\xf8\x01\n" +
 	"\aWelcome\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x16\n" +
@@ -4947,7 +5032,10 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12\x18\n" +
 	"\aservers\x18\x05 \x03(\tR\aservers\x12\x12\n" +
 	"\x04pass\x18\x06 \x01(\tR\x04pass\x12(\n" +
-	"\x0fmachine_version\x18\xac\x02 \x01(\rR\x0emachineVersionB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x0fmachine_version\x18\xac\x02 \x01(\rR\x0emachineVersion\x126\n" +
+	"\bsettings\x18\xbc\x05 \x01(\v2\x19.muster.v1.MemberSettingsR\bsettings\"-\n" +
+	"\x0eMemberSettings\x12\x1b\n" +
+	"\torphan_ns\x18\x01 \x01(\x03R\borphanNsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_member_proto_rawDescOnce sync.Once
@@ -4962,7 +5050,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),           // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),         // 1: muster.v1.JoinRequest
@@ -5000,168 +5088,171 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*ServerList)(nil),          // 33: muster.v1.ServerList
 	(*Verdicts)(nil),            // 34: muster.v1.Verdicts
 	(*Welcome)(nil),             // 35: muster.v1.Welcome
-	(*Verdict_Vacated)(nil),     // 36: muster.v1.Verdict.Vacated
-	(*Notices_Notice)(nil),      // 37: muster.v1.Notices.Notice
-	(*Confirm_Fetched)(nil),     // 38: muster.v1.Confirm.Fetched
-	(*Confirm_Prefetched)(nil),  // 39: muster.v1.Confirm.Prefetched
-	(*HostUsage_World)(nil),     // 40: muster.v1.HostUsage.World
-	(*HostUsage_Unwatched)(nil), // 41: muster.v1.HostUsage.Unwatched
-	(*HostUsage_Hang)(nil),      // 42: muster.v1.HostUsage.Hang
-	(*HostUsage_Pull)(nil),      // 43: muster.v1.HostUsage.Pull
-	(Role)(0),                   // 44: muster.v1.Role
-	(*HostSpec)(nil),            // 45: muster.v1.HostSpec
-	(*Label)(nil),               // 46: muster.v1.Label
-	(Mode)(0),                   // 47: muster.v1.Mode
-	(*ProcRef)(nil),             // 48: muster.v1.ProcRef
-	(*Timeouts)(nil),            // 49: muster.v1.Timeouts
-	(Health)(0),                 // 50: muster.v1.Health
-	(*FailedActor)(nil),         // 51: muster.v1.FailedActor
-	(Status)(0),                 // 52: muster.v1.Status
-	(*Exec)(nil),                // 53: muster.v1.Exec
-	(*HangPolicy)(nil),          // 54: muster.v1.HangPolicy
-	(*Resources)(nil),           // 55: muster.v1.Resources
-	(*Archive)(nil),             // 56: muster.v1.Archive
-	(*Environment)(nil),         // 57: muster.v1.Environment
-	(*Replica)(nil),             // 58: muster.v1.Replica
-	(*Ulimits)(nil),             // 59: muster.v1.Ulimits
-	(*Exit)(nil),                // 60: muster.v1.Exit
-	(*RunTimes)(nil),            // 61: muster.v1.RunTimes
-	(SignalScope)(0),            // 62: muster.v1.SignalScope
-	(*GPUReport)(nil),           // 63: muster.v1.GPUReport
-	(*ReservedWorld)(nil),       // 64: muster.v1.ReservedWorld
-	(*Survivor)(nil),            // 65: muster.v1.Survivor
-	(*Post)(nil),                // 66: muster.v1.Post
-	(*Receipt)(nil),             // 67: muster.v1.Receipt
-	(*Interest)(nil),            // 68: muster.v1.Interest
-	(*HostOutput)(nil),          // 69: muster.v1.HostOutput
-	(*ExecReport)(nil),          // 70: muster.v1.ExecReport
-	(*PMIReport)(nil),           // 71: muster.v1.PMIReport
-	(*LeaderHint)(nil),          // 72: muster.v1.LeaderHint
-	(*Refusal)(nil),             // 73: muster.v1.Refusal
-	(*AddressUpdate)(nil),       // 74: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),         // 75: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),        // 76: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),           // 77: muster.v1.ExecOrder
-	(*PMIReply)(nil),            // 78: muster.v1.PMIReply
-	(*Standby)(nil),             // 79: muster.v1.Standby
-	(*GPUUsage)(nil),            // 80: muster.v1.GPUUsage
-	(*Waits)(nil),               // 81: muster.v1.Waits
+	(*MemberSettings)(nil),      // 36: muster.v1.MemberSettings
+	(*Verdict_Vacated)(nil),     // 37: muster.v1.Verdict.Vacated
+	(*Notices_Notice)(nil),      // 38: muster.v1.Notices.Notice
+	(*Confirm_Fetched)(nil),     // 39: muster.v1.Confirm.Fetched
+	(*Confirm_Prefetched)(nil),  // 40: muster.v1.Confirm.Prefetched
+	(*HostUsage_World)(nil),     // 41: muster.v1.HostUsage.World
+	(*HostUsage_Unwatched)(nil), // 42: muster.v1.HostUsage.Unwatched
+	(*HostUsage_Hang)(nil),      // 43: muster.v1.HostUsage.Hang
+	(*HostUsage_Pull)(nil),      // 44: muster.v1.HostUsage.Pull
+	(Role)(0),                   // 45: muster.v1.Role
+	(*HostSpec)(nil),            // 46: muster.v1.HostSpec
+	(*Label)(nil),               // 47: muster.v1.Label
+	(Mode)(0),                   // 48: muster.v1.Mode
+	(*ProcRef)(nil),             // 49: muster.v1.ProcRef
+	(*Timeouts)(nil),            // 50: muster.v1.Timeouts
+	(Health)(0),                 // 51: muster.v1.Health
+	(*FailedActor)(nil),         // 52: muster.v1.FailedActor
+	(Status)(0),                 // 53: muster.v1.Status
+	(*Exec)(nil),                // 54: muster.v1.Exec
+	(*HangPolicy)(nil),          // 55: muster.v1.HangPolicy
+	(*Resources)(nil),           // 56: muster.v1.Resources
+	(*Archive)(nil),             // 57: muster.v1.Archive
+	(*Environment)(nil),         // 58: muster.v1.Environment
+	(*Replica)(nil),             // 59: muster.v1.Replica
+	(*Ulimits)(nil),             // 60: muster.v1.Ulimits
+	(*Exit)(nil),                // 61: muster.v1.Exit
+	(*RunTimes)(nil),            // 62: muster.v1.RunTimes
+	(SignalScope)(0),            // 63: muster.v1.SignalScope
+	(*GPUReport)(nil),           // 64: muster.v1.GPUReport
+	(*ReservedWorld)(nil),       // 65: muster.v1.ReservedWorld
+	(*Survivor)(nil),            // 66: muster.v1.Survivor
+	(*Post)(nil),                // 67: muster.v1.Post
+	(*Receipt)(nil),             // 68: muster.v1.Receipt
+	(*Interest)(nil),            // 69: muster.v1.Interest
+	(*HostOutput)(nil),          // 70: muster.v1.HostOutput
+	(*ExecReport)(nil),          // 71: muster.v1.ExecReport
+	(*PMIReport)(nil),           // 72: muster.v1.PMIReport
+	(*LeaderHint)(nil),          // 73: muster.v1.LeaderHint
+	(*Refusal)(nil),             // 74: muster.v1.Refusal
+	(*AddressUpdate)(nil),       // 75: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),         // 76: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),        // 77: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),           // 78: muster.v1.ExecOrder
+	(*PMIReply)(nil),            // 79: muster.v1.PMIReply
+	(*Standby)(nil),             // 80: muster.v1.Standby
+	(*GPUUsage)(nil),            // 81: muster.v1.GPUUsage
+	(*Waits)(nil),               // 82: muster.v1.Waits
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	44,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	45,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	46,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	47,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	48,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	49,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	48,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	44,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	48,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	50,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	51,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	51,  // 11: muster.v1.ProcReport.recovered_actors:type_name -> muster.v1.FailedActor
-	48,  // 12: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	45,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	46,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	47,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	48,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	49,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	50,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	49,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	45,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	49,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	51,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	52,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	52,  // 11: muster.v1.ProcReport.recovered_actors:type_name -> muster.v1.FailedActor
+	49,  // 12: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,   // 13: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	52,  // 14: muster.v1.Verdict.status:type_name -> muster.v1.Status
-	36,  // 15: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	48,  // 16: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	53,  // 14: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	37,  // 15: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
+	49,  // 16: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22,  // 17: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,   // 18: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10,  // 19: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	48,  // 20: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	53,  // 21: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	54,  // 22: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	55,  // 23: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	56,  // 24: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	57,  // 25: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	58,  // 26: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	59,  // 27: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	48,  // 28: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	48,  // 29: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	59,  // 30: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	48,  // 31: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	60,  // 32: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	48,  // 33: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	49,  // 20: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	54,  // 21: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	55,  // 22: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	56,  // 23: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	57,  // 24: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	58,  // 25: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	59,  // 26: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	60,  // 27: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	49,  // 28: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	49,  // 29: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	60,  // 30: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	49,  // 31: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	61,  // 32: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	49,  // 33: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14,  // 34: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	48,  // 35: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	49,  // 35: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15,  // 36: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	61,  // 37: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
-	48,  // 38: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	62,  // 39: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	48,  // 40: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	37,  // 41: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	62,  // 37: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
+	49,  // 38: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	63,  // 39: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	49,  // 40: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	38,  // 41: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
 	9,   // 42: muster.v1.Notices.prefetch:type_name -> muster.v1.SpawnOrder
-	48,  // 43: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	48,  // 44: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	60,  // 45: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	59,  // 46: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	49,  // 43: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	49,  // 44: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	61,  // 45: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	60,  // 46: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
 	21,  // 47: muster.v1.Answers.answers:type_name -> muster.v1.Answer
 	27,  // 48: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
 	23,  // 49: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
 	11,  // 50: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12,  // 51: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13,  // 52: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	63,  // 53: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	48,  // 54: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	48,  // 55: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	64,  // 53: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	49,  // 54: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	49,  // 55: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
 	25,  // 56: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
 	19,  // 57: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	48,  // 58: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	64,  // 59: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	65,  // 60: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	52,  // 61: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	48,  // 62: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	49,  // 58: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	65,  // 59: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	66,  // 60: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	53,  // 61: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	49,  // 62: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
 	28,  // 63: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	38,  // 64: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
-	39,  // 65: muster.v1.Confirm.prefetched:type_name -> muster.v1.Confirm.Prefetched
+	39,  // 64: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
+	40,  // 65: muster.v1.Confirm.prefetched:type_name -> muster.v1.Confirm.Prefetched
 	24,  // 66: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
 	30,  // 67: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
 	27,  // 68: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
 	23,  // 69: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
 	11,  // 70: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
 	12,  // 71: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	66,  // 72: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	67,  // 73: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	68,  // 74: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	67,  // 72: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	68,  // 73: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	69,  // 74: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
 	13,  // 75: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	18,  // 76: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	69,  // 77: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	70,  // 78: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	71,  // 79: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	63,  // 80: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	70,  // 77: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	71,  // 78: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	72,  // 79: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	64,  // 80: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
 	5,   // 81: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
 	6,   // 82: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
 	31,  // 83: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	40,  // 84: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	43,  // 85: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	41,  // 84: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	44,  // 85: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
 	35,  // 86: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
 	34,  // 87: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
 	8,   // 88: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	72,  // 89: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	73,  // 90: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	66,  // 91: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	67,  // 92: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	74,  // 93: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	73,  // 89: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	74,  // 90: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	67,  // 91: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	68,  // 92: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	75,  // 93: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
 	26,  // 94: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
 	16,  // 95: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
 	33,  // 96: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	75,  // 97: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	76,  // 98: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	76,  // 97: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	77,  // 98: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
 	17,  // 99: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	77,  // 100: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	78,  // 101: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,   // 102: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	48,  // 103: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
-	79,  // 104: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	42,  // 105: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	80,  // 106: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	81,  // 107: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
-	41,  // 108: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
-	109, // [109:109] is the sub-list for method output_type
-	109, // [109:109] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	78,  // 100: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	79,  // 101: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	36,  // 102: muster.v1.SessionResponse.settings:type_name -> muster.v1.MemberSettings
+	7,   // 103: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	36,  // 104: muster.v1.Welcome.settings:type_name -> muster.v1.MemberSettings
+	49,  // 105: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
+	80,  // 106: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	43,  // 107: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	81,  // 108: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	82,  // 109: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
+	42,  // 110: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
+	111, // [111:111] is the sub-list for method output_type
+	111, // [111:111] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -5231,6 +5322,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionResponse_Notices)(nil),
 		(*SessionResponse_Exec)(nil),
 		(*SessionResponse_Pmi)(nil),
+		(*SessionResponse_Settings)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -5238,7 +5330,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

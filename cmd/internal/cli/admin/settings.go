@@ -46,8 +46,9 @@ func newClusterSet(c *base.Globals) *cobra.Command {
 		Long: `Change cluster settings. To list them, run 'muster cluster settings'. If any value is invalid, the
 command changes nothing.
 
-New timeouts apply only to new worlds and members. Existing worlds and members keep their current
-timeouts.`,
+Existing worlds keep their timeouts. A host keeps its report-interval, lease and delivery-timeout
+until you reload or restart its agent. orphan-stop and orphan-timeout apply at once. The command
+names the hosts that a change has not reached.`,
 		Example: `  muster cluster set lease=20s delivery-timeout=20s
   muster cluster set eviction-timeout=never brake-percent=30
   muster cluster set topology=zone,rack unrequested-devices=slot
@@ -62,8 +63,16 @@ timeouts.`,
 				}
 				req.Changes = append(req.Changes, change)
 			}
-			return base.Request(c, cmd, (*client.Cluster).Set, req, func(t *render.Buffer, a *musterv1.SetResponse) {
-				render.SettingsTable(t, a.GetSettings())
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Set(ctx, req)
+				if err != nil {
+					return err
+				}
+				err = c.Printer(cmd).Message(answer, func(t *render.Buffer) { render.SettingsTable(t, answer.GetSettings()) })
+				for _, warning := range warningsOfMissedHosts(ctx, cluster, req, answer.GetSettings()) {
+					c.Warn(warning)
+				}
+				return err
 			})
 		},
 	}

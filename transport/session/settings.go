@@ -1,0 +1,66 @@
+package session
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/version"
+)
+
+// A member learns MemberSettings from each welcome, and from a message whenever they change. A
+// stream reads and queues them under one lock, so the last message always has the latest settings.
+
+// clientFollowsSettings reports whether the client of a stream is new enough to know
+// MemberSettings. Older SDKs keep the settings from their join.
+func clientFollowsSettings(ctx context.Context) bool {
+	needed, _ := version.Needed(&musterv1.Welcome{Settings: &musterv1.MemberSettings{}})
+	return slices.ContainsFunc(metadata.ValueFromIncomingContext(ctx, version.Key), func(text string) bool {
+		known, err := strconv.ParseUint(text, 10, 32)
+		return err == nil && known >= uint64(needed)
+	})
+}
+
+// FollowsSettings reports whether a change of MemberSettings reaches a member now.
+func (h *Hub) FollowsSettings(member *musterv1.ProcRef) bool {
+	s := h.speaker(member)
+	return s != nil && s.followsSettings
+}
+
+// SendSettings sends the present MemberSettings to each stream that has other ones. It must be
+// called without the state's lock.
+func (h *Hub) SendSettings() {
+	h.mu.Lock()
+	streams := slices.Collect(maps.Keys(h.streams))
+	h.mu.Unlock()
+	for _, s := range streams {
+		s.sendChangedSettings()
+	}
+}
+
+// sendWelcome adds the settings to a welcome, and queues it.
+func (s *stream) sendWelcome(welcome *musterv1.Welcome) {
+	s.settingsMu.Lock()
+	defer s.settingsMu.Unlock()
+	s.settings = s.session.Settings()
+	welcome.Settings = s.settings
+	s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: welcome}})
+}
+
+func (s *stream) sendChangedSettings() {
+	s.settingsMu.Lock()
+	defer s.settingsMu.Unlock()
+	isWelcomed := s.settings != nil
+	if !isWelcomed || !s.followsSettings { // an older SDK would take the message for a heartbeat
+		return
+	}
+	if present := s.session.Settings(); !proto.Equal(present, s.settings) {
+		s.settings = present
+		s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Settings{Settings: present}})
+	}
+}
