@@ -248,6 +248,7 @@ class Detail(Message):
     CODE_PAUSES: b.int
     CODE_STALLED: b.int
     CODE_FRESH_TIME: b.int
+    CODE_ALL_STARTED: b.int
     code: b.int
     args: t.MutableSequence[b.str]
     def __init__(_self, *, code: b.int | None = ..., args: t.Iterable[b.str] | None = ...) -> None: ...
@@ -677,7 +678,18 @@ class Event(Message):
     drop: WorldDrop
     job: b.str
     detail: Detail
-    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ..., drop: WorldDrop | None = ..., job: b.str | None = ..., detail: Detail | None = ...) -> None: ...
+    restart: Restart
+    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ..., drop: WorldDrop | None = ..., job: b.str | None = ..., detail: Detail | None = ..., restart: Restart | None = ...) -> None: ...
+
+class Restart(Message):
+    Scope: _Enum
+    SCOPE_UNSPECIFIED: b.int
+    SCOPE_RANKS: b.int
+    SCOPE_WORLD: b.int
+    SCOPE_JOB: b.int
+    scope: b.int
+    fault: b.int
+    def __init__(_self, *, scope: b.int | None = ..., fault: b.int | None = ...) -> None: ...
 
 class WorldDrop(Message):
     created: b.int
@@ -1595,6 +1607,32 @@ class RegisterNodeRequest(Request[RegisterNodeResponse]):
 class RegisterNodeResponse(Message):
     def __init__(_self) -> None: ...
 
+class RaftLogRequest(Request[RaftLogResponse]):
+    backward: b.bool
+    all: b.bool
+    def __init__(_self, *, backward: b.bool | None = ..., all: b.bool | None = ...) -> None: ...
+
+class RaftLogResponse(Message):
+    entries: t.MutableSequence[RaftLogEntry]
+    first_index: b.int
+    last_index: b.int
+    next_index: b.int
+    def __init__(_self, *, entries: t.Iterable[RaftLogEntry] | None = ..., first_index: b.int | None = ..., last_index: b.int | None = ..., next_index: b.int | None = ...) -> None: ...
+
+class RaftLogEntry(Message):
+    index: b.int
+    term: b.int
+    unix_ms: b.int
+    commands: t.MutableSequence[RaftLogCommand]
+    maybe_uncommitted: b.bool
+    def __init__(_self, *, index: b.int | None = ..., term: b.int | None = ..., unix_ms: b.int | None = ..., commands: t.Iterable[RaftLogCommand] | None = ..., maybe_uncommitted: b.bool | None = ...) -> None: ...
+
+class RaftLogCommand(Message):
+    caller: b.str
+    kind: b.str
+    subject: b.str
+    def __init__(_self, *, caller: b.str | None = ..., kind: b.str | None = ..., subject: b.str | None = ...) -> None: ...
+
 class LogsRequest(Request[LogsResponse]):
     world: b.str
     generation: b.int
@@ -2269,6 +2307,10 @@ class Scheduling(Message):
     STATE_UNSPECIFIED: b.int
     STATE_CORDONED: b.int
     STATE_DRAINING: b.int
+    class Cordon(Message):
+        reason: b.str
+        caller: b.str
+        def __init__(_self, *, reason: b.str | None = ..., caller: b.str | None = ...) -> None: ...
     state: b.int
     reason: b.str
     since_ns: b.int
@@ -2280,7 +2322,8 @@ class Scheduling(Message):
     drain_grace_ns: b.int
     backfill: b.bool
     is_out_of_service: b.bool
-    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ..., drain_by_ns: b.int | None = ..., drain_grace_ns: b.int | None = ..., backfill: b.bool | None = ..., is_out_of_service: b.bool | None = ...) -> None: ...
+    cordon: Scheduling.Cordon
+    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ..., drain_by_ns: b.int | None = ..., drain_grace_ns: b.int | None = ..., backfill: b.bool | None = ..., is_out_of_service: b.bool | None = ..., cordon: Scheduling.Cordon | None = ...) -> None: ...
 
 class HostRecord(Message):
     number: b.int
@@ -2388,12 +2431,17 @@ class HostView(Message):
     def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ..., measured_memory_bytes: b.int | None = ..., expected_gpus: b.int | None = ..., timeouts: Timeouts | None = ..., follows_settings: b.bool | None = ...) -> None: ...
 
 class HostedPlace(Message):
+    DrainEffect: _Enum
+    DRAIN_EFFECT_UNSPECIFIED: b.int
+    DRAIN_EFFECT_STOP: b.int
+    DRAIN_EFFECT_RESTART: b.int
     world: b.str
     first_rank: b.int
     ranks: b.int
     devices: t.MutableSequence[b.str]
     owner: b.str
-    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., owner: b.str | None = ...) -> None: ...
+    drain_effect: b.int
+    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., owner: b.str | None = ..., drain_effect: b.int | None = ...) -> None: ...
 
 class ScheduleHostRequest(Request[ScheduleHostResponse]):
     meta: RequestMeta
@@ -2404,7 +2452,8 @@ class ScheduleHostRequest(Request[ScheduleHostResponse]):
     gpus: t.MutableSequence[b.str]
     by_ns: b.int
     backfill: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ..., by_ns: b.int | None = ..., backfill: b.bool | None = ...) -> None: ...
+    hosts: t.MutableSequence[b.str]
+    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ..., by_ns: b.int | None = ..., backfill: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ...) -> None: ...
 
 class ScheduleHostResponse(Message):
     scheduling: Scheduling
@@ -2412,7 +2461,8 @@ class ScheduleHostResponse(Message):
     worlds: t.MutableSequence[b.str]
     number: b.int
     drain_in_ns: b.int
-    def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ..., drain_in_ns: b.int | None = ...) -> None: ...
+    hosts: t.MutableSequence[ScheduleHostResponse]
+    def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ..., drain_in_ns: b.int | None = ..., hosts: t.Iterable[ScheduleHostResponse] | None = ...) -> None: ...
 
 class Survivor(Message):
     world: b.str
@@ -2567,7 +2617,8 @@ class ProcReport(Message):
     cause: b.str
     failed_actors: t.MutableSequence[FailedActor]
     recovered_actors: t.MutableSequence[FailedActor]
-    def __init__(_self, *, proc: ProcRef | None = ..., held_order: b.int | None = ..., health: b.int | None = ..., cause: b.str | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., recovered_actors: t.Iterable[FailedActor] | None = ...) -> None: ...
+    lists_all_failed: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., held_order: b.int | None = ..., health: b.int | None = ..., cause: b.str | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., recovered_actors: t.Iterable[FailedActor] | None = ..., lists_all_failed: b.bool | None = ...) -> None: ...
 
 class Verdict(Message):
     Kind: _Enum
@@ -2885,9 +2936,10 @@ class SessionResponse(Message):
     notices: Notices
     exec: ExecOrder
     pmi: PMIReply
+    settings: MemberSettings
     return_within_ms: b.int
     redial_within_ms: b.int
-    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., output_query: OutputQuery | None = ..., tails_receipt: TailsReceipt | None = ..., notices: Notices | None = ..., exec: ExecOrder | None = ..., pmi: PMIReply | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
+    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., output_query: OutputQuery | None = ..., tails_receipt: TailsReceipt | None = ..., notices: Notices | None = ..., exec: ExecOrder | None = ..., pmi: PMIReply | None = ..., settings: MemberSettings | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
 
 class ServerList(Message):
     addresses: t.MutableSequence[b.str]
@@ -2904,7 +2956,12 @@ class Welcome(Message):
     node: b.str
     servers: t.MutableSequence[b.str]
     machine_version: b.int
-    def __init__(_self, *, epoch: b.int | None = ..., raft_term: b.int | None = ..., number: b.int | None = ..., node: b.str | None = ..., servers: t.Iterable[b.str] | None = ..., machine_version: b.int | None = ...) -> None: ...
+    settings: MemberSettings
+    def __init__(_self, *, epoch: b.int | None = ..., raft_term: b.int | None = ..., number: b.int | None = ..., node: b.str | None = ..., servers: t.Iterable[b.str] | None = ..., machine_version: b.int | None = ..., settings: MemberSettings | None = ...) -> None: ...
+
+class MemberSettings(Message):
+    orphan_ns: b.int
+    def __init__(_self, *, orphan_ns: b.int | None = ...) -> None: ...
 
 class TeamLimits(Message):
     gpus: b.int

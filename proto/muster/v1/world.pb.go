@@ -2711,7 +2711,7 @@ type Timeouts struct {
 	StartNs int64 `protobuf:"varint,3,opt,name=start_ns,json=startNs,proto3" json:"start_ns,omitempty"`
 	// Time from Unhealthy until the world is stopped; -1 = never.
 	EvictionNs int64 `protobuf:"varint,4,opt,name=eviction_ns,json=evictionNs,proto3" json:"eviction_ns,omitempty"`
-	// Time within which an order must be confirmed.
+	// Time within which a Post must be delivered. For an order, the lease always ends first.
 	DeliveryNs int64 `protobuf:"varint,5,opt,name=delivery_ns,json=deliveryNs,proto3" json:"delivery_ns,omitempty"`
 	// Time for a proc to end after a request to stop.
 	ProcTimeoutNs int64 `protobuf:"varint,6,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
