@@ -41,6 +41,7 @@ func main() {
 				run   func(context.Context) error
 			}{
 				{"Three servers form a cluster, and three programs join it", d.join},
+				{"Every change is an entry of the Raft log, and gives all servers the same state", d.showLog},
 				{"A job counts words on two machines. The leader dies before it starts", d.countWords},
 				{"A rank of another job fails", d.failRank},
 				{"A rank of a training is killed, and the job heals itself", d.heal},
