@@ -299,7 +299,7 @@ func (s *State) noteLostMail(name string, dropped *musterv1.Outbox) {
 	s.countLostMail(name, uint64(len(dropped.GetItems())), "it was forgotten or ran again before its mail was sent")
 }
 
-// countLostMail records that mails about a job will never arrive, so that the leader shows an alarm.
+// countLostMail records that mails about a job will never arrive, for the leader's alarm.
 func (s *State) countLostMail(job string, mails uint64, cause string) {
 	if !s.follows(lostMailHasOwnCount) {
 		s.noteLostEvents(job, mails, cause)

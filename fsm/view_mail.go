@@ -58,7 +58,7 @@ func (s *State) Unmailed() (generations []uint64) {
 	return generations
 }
 
-// MailLoss returns the latest loss of mail, or nil if there was none. The caller must not change it.
+// MailLoss returns the latest loss of mail, or nil. The caller must not change it.
 func (s *State) MailLoss() *musterv1.NotifyLoss { return s.core.MailLoss }
 
 // SendsMail reports whether the rules in force let jobs ask for mail.

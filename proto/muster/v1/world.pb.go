@@ -4260,7 +4260,7 @@ func (x *Event) GetRestart() *Restart {
 // Restart says what starts again, and why.
 type Restart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What starts again.
+	// The part that starts again.
 	Scope Restart_Scope `protobuf:"varint,1,opt,name=scope,proto3,enum=muster.v1.Restart_Scope" json:"scope,omitempty"`
 	// The kind of the cause.
 	Fault         Cause_Fault `protobuf:"varint,2,opt,name=fault,proto3,enum=muster.v1.Cause_Fault" json:"fault,omitempty"`

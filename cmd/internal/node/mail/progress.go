@@ -14,9 +14,9 @@ import (
 )
 
 // A mail has one message for each recipient, and each message takes two steps: send hands it to the
-// relay, and record writes that to the log. The sender remembers the first step, so a failure of the
-// second repeats no message. Rules before version 7 record only whole mails, so there the sender's
-// memory alone says which recipients are served.
+// relay, and record writes that to the log. The sender remembers the first step, so a failure of
+// the second repeats no message. Rules before version 7 record only whole mails, so there the
+// sender's memory alone says which recipients are served.
 
 // maxUnanswered limits the tries of a message that may have arrived each time.
 const maxUnanswered = 3

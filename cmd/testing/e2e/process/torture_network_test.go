@@ -31,8 +31,8 @@ const (
 )
 
 // isolate runs a test again, with its own processes, mounts, network and host name, and reports
-// whether this is that run. However the test ends, the kernel then ends all that it has started, and
-// removes its namespaces with their rules.
+// whether this is that run. However the test ends, the kernel then ends all that it has started,
+// and removes its namespaces with their rules.
 func isolate(t *testing.T, flags ...string) (inside bool) {
 	if os.Getenv(isolatedVariable) != "" {
 		return true
