@@ -140,6 +140,7 @@
 //	rules_fault.go              who answers for a cause, and which counters count it
 //	rules_restart.go            episodes, the restart policy, pauses, the next attempt
 //	rules_restart_request.go    restarts on request, and updates of the program
+//	rules_restart_events.go     the scope and the cause in the event of a restart
 //	rules_resume.go             the restart that a program asks for after a checkpoint
 //	rules_self_cancel.go        a batch job that cancels itself
 //	rules_requeue.go            requeues on request; fresh time after an interruption
@@ -162,6 +163,7 @@
 //
 //	rules_hosts.go              how hosts join, change their offer, and leave
 //	rules_drain.go              cordons, drains and planned drains
+//	rules_drain_reasons.go      the reasons that a closed host keeps
 //	rules_moves.go              when a world leaves a host before its planned drain
 //	rules_backfill.go           short worlds start on a host before its planned drain
 //	rules_room.go               what hosts offer, what worlds demand, and what fits
@@ -172,6 +174,7 @@
 //	rules_priority.go           changing the priority of a world or job
 //	rules_teams.go              the limits of teams on room and time
 //	rules_default_resources.go  the defaults of teams for CPUs and memory
+//	rules_node_rates.go         how `again` renews those defaults for a batch job
 //	rules_usage.go              how worlds are charged; the measured usage of a run
 //	rules_gpu_idle.go           the event and the stop for idle GPUs
 //	rules_version1.go           placement under version 1; its results must not change
@@ -186,9 +189,11 @@
 //	rules_job_settle.go         what a job does when a replica or task ends
 //	rules_job_restart.go        whether and how a job restarts after a loss
 //	rules_job_change.go         stop, scale, retry, repeat, delete; withdrawn tasks
+//	rules_job_update.go         a job with one world keeps the changes to that world
 //	rules_job_end.go            how jobs end, and the jobs that wait for an end
 //	rules_job_namesakes.go      jobs that wait for earlier jobs of the same title
 //	rules_history.go            totals, summaries, and what the history keeps
+//	rules_bills.go              what a job was granted, and the times of its attempts
 //	rules_batch_record.go       the name, account and resources that sacct shows
 //	rules_latest_run.go         a job's times and hosts since its last requeue
 //
@@ -246,6 +251,7 @@
 //	view_explain.go             explain: missing ranks, orders and next actions
 //	view_explain_notes.go       the notes of explain
 //	view_trouble.go             why a job needs its owner
+//	view_drains.go              which worlds lose their work by a planned drain
 //	view_images.go              the hosts that pull an image; notes on images
 //	view_events.go              watches, histories of worlds, notices for receivers
 //	view_mail.go                the mail that the leader sends next
@@ -255,6 +261,7 @@
 //	view_access.go              reads of credentials, ciphertexts and uploads
 //	view_private.go             how answers conceal private worlds
 //	view_pool.go                what the leader's scheduler and queue read
+//	view_length.go              how long a world may keep its hosts
 //	view_orders.go              the orders and notices that the leader delivers
 //	view_leases.go              the jobs that need their callers
 //	view_exec.go                what the leader reads to relay exec and PMI

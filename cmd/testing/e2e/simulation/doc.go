@@ -36,6 +36,7 @@
 //   - size: All ranks of an attempt agree on the world size, and that size is allowed.
 //   - quota, holding: Scheduler promises 1 and 2 (guarantees.md) hold even when users try every
 //     flag and command with extreme values.
+//   - in-vain: No world is preempted for a world that a planned drain then keeps out.
 //   - gpu-out, gpu-charge: No world is assigned a GPU that is out of service. A restart caused by
 //     such a GPU does not count toward the restart limit. No rank starts on a GPU that went out of
 //     service while the rank's image was being pulled.
