@@ -12,7 +12,7 @@ type logReader interface {
 	RaftLog(*musterv1.RaftLogRequest) (*musterv1.RaftLogResponse, error)
 }
 
-// RaftLog is a linearizable read: the page can reach every entry that was committed before the call.
+// RaftLog is a linearizable read: it can reach every entry that was committed before the call.
 func (v *clusterService) RaftLog(ctx context.Context, q *musterv1.RaftLogRequest) (*musterv1.RaftLogResponse, error) {
 	node, ok := v.s.cfg.Node.(logReader)
 	if !ok {

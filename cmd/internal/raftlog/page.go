@@ -75,9 +75,6 @@ func hasMore(page *musterv1.RaftLogResponse) bool {
 // summarizeEntry presents an entry of Raft itself as one with a single command.
 func summarizeEntry(stored *raft.Log) *musterv1.RaftLogEntry {
 	summary := &musterv1.RaftLogEntry{Index: stored.Index, Term: stored.Term}
-	if !stored.AppendedAt.IsZero() {
-		summary.UnixMs = stored.AppendedAt.UnixMilli()
-	}
 	entry := &musterv1.Entry{}
 	switch {
 	case stored.Type == raft.LogNoop:
@@ -87,8 +84,11 @@ func summarizeEntry(stored *raft.Log) *musterv1.RaftLogEntry {
 	case proto.Unmarshal(stored.Data, entry) != nil, entry.Format != fsm.EntryFormat:
 		summary.Commands = []*musterv1.RaftLogCommand{{Kind: kindUnknown}}
 	default:
-		summary.UnixMs = cmp.Or(entry.WallMs, summary.UnixMs)
+		summary.UnixMs = entry.WallMs
 		for _, c := range entry.Commands {
+			if start := c.GetTermStart(); start != nil { // its entry is not stamped
+				summary.UnixMs = int64(start.UnixMicros / 1000)
+			}
 			summary.Commands = append(summary.Commands, summarize(c))
 		}
 	}

@@ -2688,7 +2688,7 @@ type RaftLogEntry struct {
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// Raft term of the leader that wrote the entry.
 	Term uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	// That leader's wall clock, Unix milliseconds; 0 if unknown.
+	// That leader's wall clock, Unix milliseconds; 0 in the entries of Raft itself.
 	UnixMs int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	// In the order in which they are applied. The state machine may have refused any of them.
 	Commands []*RaftLogCommand `protobuf:"bytes,4,rep,name=commands,proto3" json:"commands,omitempty"`
@@ -2771,7 +2771,7 @@ type RaftLogCommand struct {
 	// Name of the field of Command.body, with hyphens, such as "upsert-world". Other kinds are
 	// "heartbeat", "progress", "configuration", "no-op" and "unknown".
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	// What the command concerns, for people; may be empty.
+	// The job, member or other object that the command concerns, as text for people; may be empty.
 	Subject       string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -44,7 +44,7 @@ func TestClusterLog_ListsMutationsWithoutSecrets(t *testing.T) {
 
 	out := c.succeeds("cluster", "log")
 	require.Regexp(t, `^INDEX +TERM +TIME +CALLER +KIND +SUBJECT\n`, out)
-	require.Regexp(t, `(?s)term-start +leader n\d\n.* join +host a\n.*\n\d+ +\d+ +20\S+Z +ann +upsert-world +train\n.* ann +stop +train\n`+
+	require.Regexp(t, `(?s)20\S+Z +- +term-start +leader n\d\n.* join +host a\n.*\n\d+ +\d+ +20\S+Z +ann +upsert-world +train\n.* ann +stop +train\n`+
 		`.* ann +submit-job +\S*sweep\S*\n.* set +notify\n.* revoke +\(hidden\)\n`, out)
 	require.NotRegexp(t, ` (tick|heartbeat) `, out)
 	c.shows(` heartbeat +host 0\n`, "cluster", "log", "--all", "--from", "1")
