@@ -1183,7 +1183,7 @@ type HostView struct {
 	ExpectedGpus uint32 `protobuf:"varint,700,opt,name=expected_gpus,json=expectedGpus,proto3" json:"expected_gpus,omitempty"`
 	// The cluster's timeouts when the host joined. It keeps them until it joins again.
 	Timeouts *Timeouts `protobuf:"bytes,750,opt,name=timeouts,proto3" json:"timeouts,omitempty"`
-	// The host is connected, and its agent receives changes of MemberSettings. Only the leader has it.
+	// The host is connected, and receives changes of MemberSettings. Only the leader has it.
 	FollowsSettings bool `protobuf:"varint,751,opt,name=follows_settings,json=followsSettings,proto3" json:"follows_settings,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
