@@ -27,6 +27,7 @@ func TestBills_ShowWhatJobsGot(t *testing.T) {
 	require.Equal(t, "22 1", u.sh("squeue -h -o '%C %c' -j "+whole))
 	require.Contains(t, u.sh("scontrol show job "+whole), " NumCPUs=22 ")
 	require.Equal(t, firstNode[0]+"|"+firstNode[1], u.sh("sacct -nP -o NodeList,AllocCPUS -j "+whole+".batch"))
+	require.Regexp(t, `(?s)"count": 6,.*"tres_alloc_str": "cpu=22,.*"tres_req_str": "cpu=2,`, u.sh("squeue --json -j "+whole))
 	u.sh("touch go; muster wait " + whole)
 	want[whole] = "22|billing=22,cpu=22,gres/gpu=8,mem=6000M,node=2|2|200M"
 
