@@ -61,6 +61,9 @@ func allocated(p fsm.HostedPlace) *musterv1.Bill_Amount {
 	from, to := fsm.RanksOf(p.World, p.Place.Place)
 	ranks, each := uint64(to-from), p.World.Spec.GetResources()
 	milliCPUs, memory := ranks*uint64(each.GetMilliCpus()), ranks*each.GetMemoryBytes()
+	if each.GetAllMemory() {
+		memory = p.Place.MemoryBytes
+	}
 	if p.World.Spec.GetWholeHosts() {
 		milliCPUs, memory = uint64(p.Host.GetMilliCpus()), p.Host.GetMemoryBytes()
 	}

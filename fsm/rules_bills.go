@@ -109,7 +109,8 @@ func amountOf(room Room, ranks uint32) *musterv1.Bill_Amount {
 
 // unequalHostsOf returns Bill.unequal_hosts for the present places of w.
 func (s *State) unequalHostsOf(w *world) (groups []*musterv1.Bill_Hosts) {
-	if !w.rec.Spec.GetWholeHosts() {
+	dependsOnHost := w.rec.Spec.GetWholeHosts() || w.rec.Spec.GetResources().GetAllMemory()
+	if !dependsOnHost {
 		return nil
 	}
 	var lastRoom Room

@@ -212,8 +212,8 @@ type Bill struct {
 	Roles []*Bill_Role `protobuf:"bytes,1,rep,name=roles,proto3" json:"roles,omitempty"`
 	// At most 8, the oldest first. Beyond that, old attempts are summed up under the last number.
 	Attempts []*Bill_Attempt `protobuf:"bytes,2,rep,name=attempts,proto3" json:"attempts,omitempty"`
-	// The hosts of a single world that takes whole hosts, in the order of its ranks. Empty if all are
-	// equal, or if more than 16 entries would be needed.
+	// The hosts of a single world that takes whole hosts or all their memory, in the order of its
+	// ranks. Empty if all are equal, or if more than 16 entries would be needed.
 	UnequalHosts []*Bill_Hosts `protobuf:"bytes,3,rep,name=unequal_hosts,json=unequalHosts,proto3" json:"unequal_hosts,omitempty"`
 	// What all roles ask for together; of an array, what one task does. Only in a JobSummary, and for
 	// KIND_WORLD only once it has had hosts.

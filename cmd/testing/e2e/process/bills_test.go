@@ -40,6 +40,9 @@ func TestBills_ShowWhatJobsGot(t *testing.T) {
 	dependent := u.sbatch("--wait --exclusive --mem 100 -w "+small+" -d afterok:"+whole, "#!/bin/sh\ntrue")
 	want[dependent] = "6|billing=6,cpu=6,gres/gpu=4,mem=2000M,node=1|1|100M"
 
+	allMemory := u.sbatch("--wait -N 2 --mem 0", "#!/bin/sh\ntrue")
+	want[allMemory] = "2|billing=2,cpu=2,mem=6000M,node=2|2|0"
+
 	array := u.sbatch("--wait --array 0-1 --exclusive --mem 100 -w "+small, "#!/bin/sh\ntrue")
 	require.Equal(t, array+"_0|6\n"+array+"_1|6", u.sh("sacct -nXP -o JobID,AllocCPUS -j "+array))
 
@@ -57,6 +60,7 @@ func TestBills_ShowWhatJobsGot(t *testing.T) {
 			require.Equal(t, row, u.sh("sacct -nXP -j "+id+fields), "job %s", id)
 		}
 		require.Regexp(t, `(?s)\nCluster: muster\n.*\nCores: 22\n.*% of 3.91 GB\n`, u.sh("seff "+whole))
+		require.Contains(t, u.sh("seff "+allMemory), "% of 3.91 GB")
 		require.Regexp(t, `(?s)"allocated": \[\s*\{\s*"count": 22,.*"requested": \[\s*\{\s*"count": 2,`, u.sh("sacct -X --json -j "+whole))
 		used, err := strconv.ParseFloat(strings.TrimPrefix(u.sh("sacct -nXP -o TotalCPU -j "+restarted), "00:"), 64)
 		require.NoError(t, err)
