@@ -93,7 +93,6 @@ majority_lost() {
 	follow runbooks/majority-lost 2
 	follow guides/install 1 n3
 	follow runbooks/majority-lost 3
-	for n in n2 n3; do sed -i "s/^node: .*/node: $n/; /^peers:/d; /^  - /d; s/^#join:/join:/" "$(config $n)"; done
 	follow runbooks/majority-lost 4
 	three_voters follow runbooks/majority-lost 5
 }
