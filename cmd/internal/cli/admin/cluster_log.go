@@ -53,6 +53,7 @@ it. It continues when the leader changes. With -o json, it prints each entry on 
 With --data-dir, the command reads the files of a stopped server, and does not change them. A server
 does not record which of its last entries were committed, so these entries are marked.`, raftlog.LatestEntries),
 		Example: `  muster cluster log
+  muster cluster log | grep -e INDEX -e upsert-world
   muster cluster log --all --from 1200 --follow
   muster cluster log --data-dir /var/lib/muster/n3 -o json`,
 		Args: cobra.NoArgs,
