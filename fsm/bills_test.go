@@ -212,3 +212,37 @@ func (s *script) billQuery(rights fsm.Rights, name string) (text string) {
 	}
 	return text
 }
+
+// However many attempts and roles a job has, its bill stays bounded and keeps its sums.
+func TestBills_SumUpOldAttemptsAndFurtherRoles(t *testing.T) {
+	lines := []string{"term", "set ended-worlds:0", "join host:a slots=16 features=gpus cpus=64"}
+	submit := "submit j"
+	for role := range 12 {
+		submit += fmt.Sprintf(" + r%d gpus=0 cpus=2", role)
+	}
+	lines = append(lines, submit, "upsert w exec gpus=0 cpus=1 restart=all max=20 pause=1s", "obey", "at 1s", "job stop j", "obey")
+	for attempt := range 12 {
+		lines = append(lines, "exited w/0 code=1", fmt.Sprintf("at %dm", 10*(attempt+1)), "report host:a", "due all", "obey")
+	}
+	s := playLines(t, lines)
+	bills := map[string]*musterv1.Bill{}
+	for _, v := range allJobs(s.State) {
+		bills[v.Job] = v.Bill
+	}
+
+	require.Len(t, bills["j"].GetRoles(), 8)
+	granted := &musterv1.Bill_Amount{}
+	for _, role := range bills["j"].Roles {
+		addUp(granted, role.Granted)
+	}
+	require.EqualValues(t, 24_000, granted.MilliCpus)
+
+	attempts := bills["w"].GetAttempts()
+	require.Len(t, attempts, 8)
+	require.EqualValues(t, 13, attempts[7].Number)
+	var heldMs uint64
+	for _, a := range attempts {
+		heldMs += a.HeldMs
+	}
+	require.EqualValues(t, 2*60*60*1000, heldMs)
+}

@@ -168,6 +168,7 @@ func (s *State) hasLostProgram(w *world) bool {
 func addAttempt(b *musterv1.Bill, more *musterv1.Bill_Attempt) {
 	i, found := slices.BinarySearchFunc(b.Attempts, more, compareAttempts)
 	if !found {
+		// Omits HeldMs, GrantedCpuMs, UsedCpuMs, LacksCpuTime: sumUpAttempt adds them.
 		b.Attempts = slices.Insert(b.Attempts, i, &musterv1.Bill_Attempt{Number: more.Number, Requeued: more.Requeued})
 	}
 	sumUpAttempt(b.Attempts[i], more)
@@ -336,8 +337,9 @@ func shortenBill(b *musterv1.Bill) {
 	}
 	slices.SortStableFunc(b.Roles, func(x, y *musterv1.Bill_Role) int { return cmp.Compare(y.PeakMemoryBytes, x.PeakMemoryBytes) })
 	others := b.Roles[maxPastRoles-1:]
-	sum := &musterv1.Bill_Role{Granted: &musterv1.Bill_Amount{}, PeakMemoryBytes: others[0].PeakMemoryBytes}
+	sum := &musterv1.Bill_Role{Granted: &musterv1.Bill_Amount{}}
 	for _, other := range others {
+		sum.PeakMemoryBytes = max(sum.PeakMemoryBytes, other.PeakMemoryBytes)
 		addAmount(sum.Granted, other.Granted)
 	}
 	b.Roles = append(b.Roles[:maxPastRoles-1], sum)
