@@ -9,9 +9,9 @@ import musterv1 "muster/proto/muster/v1"
 // For example, a drain is due in 48 hours. A job with a limit of 47 hours starts within the next
 // hour, or else waits for other hosts. A job without a limit waits at once.
 //
-// PoolHost.Takes is the one test of whether a world may start on a host at a given time. The rules
-// check plans with it. The scheduler uses it to place, reserve, preempt and recall loans, and
-// sbatch to choose the number of nodes.
+// endsInTime is the one test of whether a world may start on such a host at a given time. The rules
+// check plans with it. Through PoolHost.Takes, the scheduler uses it to place, reserve, preempt and
+// recall loans, and sbatch to choose the number of nodes.
 //
 // Backfill never opens a host that is out of service. A plan for a host that is cordoned without
 // one has no backfill. A failed check or too many failures end the backfill, and the plan stays.
@@ -49,14 +49,13 @@ func (s *State) takesAsBackfill(h *host, w *world) bool {
 	}
 	// The scheduler adds pauses and a margin (LengthOf), so a plan that arrives late still fits.
 	lengthNs := limitNs - TimeUsed(w.rec, s.core.ClockNs) + GrantedGrace(w.rec, s.core.Settings)
-	cordoned := PoolHost{BackfillEndNs: h.backfillEndNs()}
-	return cordoned.Takes(s.core.ClockNs, lengthNs)
+	return endsInTime(s.core.ClockNs, lengthNs, h.backfillEndNs())
 }
 
-// Takes reports whether a world may start on the host at a time, and keep it for some length. It
-// reads only Open and BackfillEndNs.
-func (h *PoolHost) Takes(startNs, lengthNs int64) bool {
-	return h.Open || (h.BackfillEndNs != 0 && lengthNs <= h.BackfillEndNs-startNs)
+// endsInTime reports whether a world that starts at a time, and keeps its hosts for some length,
+// has left by the end of a backfill. An end of 0 means that there is no backfill.
+func endsInTime(startNs, lengthNs, backfillEndNs int64) bool {
+	return backfillEndNs != 0 && lengthNs <= backfillEndNs-startNs
 }
 
 // isOutOfService reports whether h is closed for another reason than a planned drain. A new plan

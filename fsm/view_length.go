@@ -17,6 +17,12 @@ import (
 // mostPausesNs bounds the pauses that are expected of a world, so that sums do not overflow.
 const mostPausesNs = int64(365 * 24 * time.Hour)
 
+// Takes reports whether a world may start on the host at a time, and keep it for some length. It
+// reads only Open and BackfillEndNs.
+func (h *PoolHost) Takes(startNs, lengthNs int64) bool {
+	return h.Open || endsInTime(startNs, lengthNs, h.BackfillEndNs)
+}
+
 // LengthOf returns how long a world with some time limit may keep its hosts, from the start of its
 // present or next run. Without a limit, that is math.MaxInt64.
 func LengthOf(rec *musterv1.WorldRecord, limitNs int64, settings *musterv1.Settings) int64 {
