@@ -251,7 +251,7 @@ func (s *session) watch() {
 		"event affects a very large number of ranks, it lists only the lowest ranks, and `more_ranks` is the number of ranks that\n" +
 		"were omitted.")
 	s.prose("With `--exec`, your shell command runs once for each event, and receives the event's JSON line on stdin. Muster can also\n" +
-		"post events to a webhook: see [Notifications](../../guides/monitoring.md#post-events-to-a-url).")
+		"post events to a webhook: see [Notifications](../../guides/monitoring.md#webhooks).")
 }
 
 // restart restarts a failed rank after its problem is solved.
