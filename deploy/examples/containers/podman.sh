@@ -1,6 +1,8 @@
 #!/bin/sh
 # Runs a rank in a container of podman:
 #   muster submit --procs 8 -- podman.sh [OPTIONS OF podman run] IMAGE COMMAND...
+#
+# The hosts need crun, which does not work on a machine that mixes cgroup v1 and v2.
 set -eu
 
 # The progress file, the error file and the notice of a preemption are in one directory.
