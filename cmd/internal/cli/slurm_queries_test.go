@@ -225,7 +225,7 @@ func TestQueries_BriefSummariesLackOnlyTheirTexts(t *testing.T) {
 	}
 	full := summaryOf(&musterv1.ListJobsRequest{})
 	brief := summaryOf(&musterv1.ListJobsRequest{Brief: true})
-	full.Command, full.Reason, full.Account, full.Batch = "", "", nil, nil
+	full.Command, full.Reason, full.Account, full.Batch, full.Bill = "", "", nil, nil, nil
 	full.Trouble = brief.Trouble // the leader adds it, whenever it has found it
 	assert.Equal(t, full.String(), brief.String())
 }
