@@ -11,7 +11,7 @@ func (s *session) slurmQueries() {
 	s.command("sacct")
 	s.runs("muster sacct -X --name report -o JobName,State,Elapsed")
 	s.command("seff")
-	s.runs("muster seff 26 | tail +3") // that is the number of report
+	s.runs("muster seff 26 | tail +4") // that is the number of report
 	s.command("sinfo")
 	s.runs("muster sinfo -s")
 	s.command("scontrol")

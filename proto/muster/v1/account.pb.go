@@ -215,7 +215,7 @@ type Bill struct {
 	// The hosts of a single world that takes whole hosts or all their memory, in the order of its
 	// ranks. Empty if all are equal, or if more than 16 entries would be needed.
 	UnequalHosts []*Bill_Hosts `protobuf:"bytes,3,rep,name=unequal_hosts,json=unequalHosts,proto3" json:"unequal_hosts,omitempty"`
-	// What all roles ask for together; of an array, what one task does. Only in a JobSummary, and for
+	// The request of all roles together; of an array, that of one task. Only in a JobSummary, and for
 	// KIND_WORLD only once it has had hosts.
 	Requested     *Bill_Amount `protobuf:"bytes,4,opt,name=requested,proto3" json:"requested,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -359,8 +359,8 @@ type Bill_Role struct {
 	// The name of the role, in the summary of a job with several. The history keeps 8 entries: of
 	// more roles, those with the lowest peak memory share the last entry, which has no name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What a world has, or last had. For a role that is the sum of its replicas: the present sum
-	// while the job has hosts, and otherwise the greatest. Absent if it has had no hosts.
+	// The amount that a world has, or last had. For a role that is the sum of its replicas: the
+	// present sum while the job has hosts, and otherwise the greatest. Absent if it has had none.
 	Granted *Bill_Amount `protobuf:"bytes,2,opt,name=granted,proto3" json:"granted,omitempty"`
 	// As JobSummary.peak_memory_bytes. Only in the bill of an array or a job of roles.
 	PeakMemoryBytes uint64 `protobuf:"varint,3,opt,name=peak_memory_bytes,json=peakMemoryBytes,proto3" json:"peak_memory_bytes,omitempty"`
@@ -424,7 +424,7 @@ type Bill_Hosts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of those hosts.
 	Count uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	// What the world has on each.
+	// The amount that the world has on each.
 	Each          *Bill_Amount `protobuf:"bytes,2,opt,name=each,proto3" json:"each,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

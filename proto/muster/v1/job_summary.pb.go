@@ -293,7 +293,7 @@ type JobSummary struct {
 	LatestRun *LatestRun `protobuf:"bytes,611,opt,name=latest_run,json=latestRun,proto3" json:"latest_run,omitempty"`
 	// Condition.detail.
 	Detail *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
-	// What it was granted and has used. Absent for a living job in a brief listing.
+	// The resources that it was granted and has used. Absent for a living job in a brief listing.
 	Bill          *Bill `protobuf:"bytes,700,opt,name=bill,proto3" json:"bill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

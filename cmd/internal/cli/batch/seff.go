@@ -25,7 +25,7 @@ array, the command shows each task that has run. To see a single task, specify i
 The job is measured against the CPUs and memory that it was granted. CPU time covers the attempts since
 the last requeue, except those that lost a host. Memory is the highest peak usage of any node or rank.
 The GPU figures come from the job's hosts, which keep them for as long as they keep the job's output.`,
-		Example: "  muster seff 7\n  muster seff 26 | tail +3",
+		Example: "  muster seff 7\n  muster seff 26 | tail +4",
 	}, syntax{options: options}, runSeff)
 }
 
