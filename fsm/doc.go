@@ -75,139 +75,139 @@
 //
 // # Chapters
 //
-// Each file is a chapter on one subject, and opens with its model. Start at rules_apply.go, which
-// lists the function of each command. Then read rules_world_status.go, rules_stop.go and
-// rules_restart.go. The scripts in testdata show the rules at work.
+// Each file is a chapter on one subject, and opens with its model. Start at rules_log_apply.go,
+// which lists the function of each command. Then read rules_world_status.go, rules_world_stop.go
+// and rules_failure_restart.go. The scripts in testdata show the rules at work.
 //
-// Entries, time and events:
+// Entries, time and events (rules_log_):
 //
-//	rules_apply.go              entries and commands; terms, nodes, the system's phase
-//	rules_requests.go           no request is applied twice; refusals
-//	rules_versions.go           the gates, and what the rules did before each
-//	rules_settings.go           the settings, their ranges, and how they change
-//	rules_timers.go             deadlines, the grace, and how the leader learns them
-//	rules_world_timers.go       the table of the timers of a world
-//	rules_events.go             how events are emitted, and shared by ranks
-//	rules_notify.go             receivers of events, and what they have confirmed
-//	rules_mail.go               the occasions for mail, and the outboxes of jobs
-//	rules_texts.go              words in stored texts: names, lists, amounts, exits
-//	rules_texts_waiting.go      the stored text on why a world lacks hosts
-//	rules_texts_words.go        "job" and "rank" in texts that older rules word otherwise
-//	rules_details.go            the codes beside refusals, conditions and causes
-//	rules_old_texts.go          facts that older rules and agents tell only in words
-//	rules_restore.go            how a file replaces the state of a running cluster
-//	rules_restore_numbers.go    the gap in the numbers of jobs after a restore
+//	rules_log_apply.go            entries and commands; terms, nodes, the system's phase
+//	rules_log_requests.go         no request is applied twice; refusals
+//	rules_log_versions.go         the gates, and what the rules did before each
+//	rules_log_settings.go         the settings, their ranges, and how they change
+//	rules_log_timers.go           deadlines, the grace, and how the leader learns them
+//	rules_log_world_timers.go     the table of the timers of a world
+//	rules_log_events.go           how events are emitted, and shared by ranks
+//	rules_log_notify.go           receivers of events, and what they have confirmed
+//	rules_log_mail.go             the occasions for mail, and the outboxes of jobs
+//	rules_log_texts.go            words in stored texts: names, lists, amounts, exits
+//	rules_log_texts_waiting.go    the stored text on why a world lacks hosts
+//	rules_log_texts_words.go      "job" and "rank" in texts that older rules word otherwise
+//	rules_log_details.go          the codes beside refusals, conditions and causes
+//	rules_log_old_texts.go        facts that older rules and agents tell only in words
+//	rules_log_restore.go          how a file replaces the state of a running cluster
+//	rules_log_restore_numbers.go  the gap in the numbers of jobs after a restore
 //
-// Worlds:
+// Worlds (rules_world_):
 //
-//	rules_world_spec.go         which specs of worlds are valid
-//	rules_world_create.go       how worlds are created, labelled and run again
-//	rules_naming.go             numbered names, and short names
-//	rules_world_status.go       touch and settle; the status of a world; evictions
-//	rules_world_end.go          how worlds end, and when they are forgotten
-//	rules_forget.go             which record goes when too many have ended
-//	rules_world_options.go      the master's address, MPI, log files and ulimits
-//	rules_images.go             one image for life; registries that fail
-//	rules_phases.go             the phases of a run, and the rules that read them
-//	rules_waits.go              a rank that waits has not started
-//	rules_master_wait.go        with a fixed port, places wait for the master
-//	rules_image_wait.go         ranks wait until all hosts have their image
-//	rules_stop.go               stop operations: their targets, orders and end
-//	rules_stop_deadline.go      how long a stop may take: grace, deadline, max-grace
-//	rules_time_limit.go         time limits, warnings, requeues and idle hosts
-//	rules_elastic.go            how elastic worlds shrink and grow
-//	rules_growth_image.go       new hosts pull the image before a world grows
-//	rules_account.go            the account of a world's time, and its GPU hours
-//	rules_account_steps.go      how steps and saves enter that account
-//	rules_account_sums.go       the parts of accounts, and sums that cannot overflow
-//	rules_exec.go               commands beside ranks: rights, checks and events
+//	rules_world_spec.go           which specs of worlds are valid
+//	rules_world_create.go         how worlds are created, labelled and run again
+//	rules_world_naming.go         numbered names, and short names
+//	rules_world_status.go         touch and settle; the status of a world; evictions
+//	rules_world_end.go            how worlds end, and when they are forgotten
+//	rules_world_forget.go         which record goes when too many have ended
+//	rules_world_options.go        the master's address, MPI, log files and ulimits
+//	rules_world_images.go         one image for life; registries that fail
+//	rules_world_phases.go         the phases of a run, and the rules that read them
+//	rules_world_waits.go          a rank that waits has not started
+//	rules_world_master_wait.go    with a fixed port, places wait for the master
+//	rules_world_image_wait.go     ranks wait until all hosts have their image
+//	rules_world_stop.go           stop operations: their targets, orders and end
+//	rules_world_stop_deadline.go  how long a stop may take: grace, deadline, max-grace
+//	rules_world_time_limit.go     time limits, warnings, requeues and idle hosts
+//	rules_world_elastic.go        how elastic worlds shrink and grow
+//	rules_world_growth_image.go   new hosts pull the image before a world grows
+//	rules_world_account.go        the account of a world's time, and its GPU hours
+//	rules_world_account_steps.go  how steps and saves enter that account
+//	rules_world_account_sums.go   the parts of accounts, and sums that cannot overflow
+//	rules_world_exec.go           commands beside ranks: rights, checks and events
 //
-// Members and runs:
+// Members and runs (rules_member_):
 //
-//	rules_join.go               which member gets a seat, and how it leaves
-//	rules_reports.go            reports, hellos and answers, and their verdicts
-//	rules_expiry.go             members that are lost; the mass-expiry brake
-//	rules_orders.go             spawn orders; all orders until they are accepted
-//	rules_runs.go               how the run of a hosted rank starts and ends
-//	rules_progress.go           steps of programs; which rank has stalled first
-//	rules_collectives.go        the stuck and the slow rank of a watched world
+//	rules_member_join.go         which member gets a seat, and how it leaves
+//	rules_member_reports.go      reports, hellos and answers, and their verdicts
+//	rules_member_expiry.go       members that are lost; the mass-expiry brake
+//	rules_member_orders.go       spawn orders; all orders until they are accepted
+//	rules_member_runs.go         how the run of a hosted rank starts and ends
+//	rules_member_progress.go     steps of programs; which rank has stalled first
+//	rules_member_collectives.go  the stuck and the slow rank of a watched world
 //
-// Failures:
+// Failures (rules_failure_):
 //
-//	rules_blame.go              whose fault a failure was; corrections and refunds
-//	rules_blame_jobs.go         which trouble of a job came first, and which role pays
-//	rules_blame_gpus.go         the fault of a GPU that arrives after the crash
-//	rules_fault.go              who answers for a cause, and which counters count it
-//	rules_restart.go            episodes, the restart policy, pauses, the next attempt
-//	rules_restart_request.go    restarts on request, and updates of the program
-//	rules_restart_events.go     the scope and the cause in the event of a restart
-//	rules_resume.go             the restart that a program asks for after a checkpoint
-//	rules_self_cancel.go        a batch job that cancels itself
-//	rules_requeue.go            requeues on request; fresh time after an interruption
-//	rules_restart_hosts.go      leaving a host: unfit, unwell, missing user or path
-//	rules_late_hosts.go         a machine that has just started lacks a user or directory
-//	rules_bad_hosts.go          hosts that keep failing: cordons, suspects of arrays
-//	rules_gpus.go               which GPUs are in service: inventory, news, cordons
-//	rules_gpu_faults.go         what the fault of a GPU means for the GPU and its worlds
-//	rules_gpu_wait.go           a last crash waits for the Xid that may excuse it
-//	rules_gpu_classes.go        which faults are fatal; the catalogue of Xids
-//	rules_gpu_incidents.go      when a program has provoked the faults of its GPUs
-//	rules_gpu_driver.go         advice of drivers; hosts whose GPUs are all closed
-//	rules_gpu_memory.go         verdicts on GPUs outlast a restore
-//	rules_gpu_inventory.go      no rank starts before its host has reported its GPUs
-//	rules_gpu_groups.go         a place gets GPUs that are close to each other
-//	rules_gpu_regroup.go        so do all places of a job, and places that came early
-//	rules_gpu_count.go          hosts that return with fewer GPUs
+//	rules_failure_blame.go            whose fault a failure was; corrections and refunds
+//	rules_failure_blame_jobs.go       which trouble of a job came first, and which role pays
+//	rules_failure_blame_gpus.go       the fault of a GPU that arrives after the crash
+//	rules_failure_fault.go            who answers for a cause, and which counters count it
+//	rules_failure_restart.go          episodes, the restart policy, pauses, the next attempt
+//	rules_failure_restart_request.go  restarts on request, and updates of the program
+//	rules_failure_restart_events.go   the scope and the cause in the event of a restart
+//	rules_failure_resume.go           the restart that a program asks for after a checkpoint
+//	rules_failure_self_cancel.go      a batch job that cancels itself
+//	rules_failure_requeue.go          requeues on request; fresh time after an interruption
+//	rules_failure_restart_hosts.go    leaving a host: unfit, unwell, missing user or path
+//	rules_failure_late_hosts.go       a machine that has just started lacks a user or directory
+//	rules_failure_bad_hosts.go        hosts that keep failing: cordons, suspects of arrays
+//	rules_failure_gpus.go             which GPUs are in service: inventory, news, cordons
+//	rules_failure_gpu_faults.go       what the fault of a GPU means for the GPU and its worlds
+//	rules_failure_gpu_wait.go         a last crash waits for the Xid that may excuse it
+//	rules_failure_gpu_classes.go      which faults are fatal; the catalogue of Xids
+//	rules_failure_gpu_incidents.go    when a program has provoked the faults of its GPUs
+//	rules_failure_gpu_driver.go       advice of drivers; hosts whose GPUs are all closed
+//	rules_failure_gpu_memory.go       verdicts on GPUs outlast a restore
+//	rules_failure_gpu_inventory.go    no rank starts before its host has reported its GPUs
+//	rules_failure_gpu_count.go        hosts that return with fewer GPUs
 //
-// The pool:
+// The pool (rules_pool_):
 //
-//	rules_hosts.go              how hosts join, change their offer, and leave
-//	rules_drain.go              cordons, drains and planned drains
-//	rules_drain_reasons.go      the reasons that a closed host keeps
-//	rules_moves.go              when a world leaves a host before its planned drain
-//	rules_backfill.go           short worlds start on a host before its planned drain
-//	rules_room.go               what hosts offer, what worlds demand, and what fits
-//	rules_host_choice.go        whole hosts, and hosts that a world names or avoids
-//	rules_places.go             how ranks form places, which get and lose hosts
-//	rules_placement.go          how the scheduler's plans are checked; gangs
-//	rules_preemption.go         victims, claims, saves, loans; jobs that give way
-//	rules_priority.go           changing the priority of a world or job
-//	rules_teams.go              the limits of teams on room and time
-//	rules_default_resources.go  the defaults of teams for CPUs and memory
-//	rules_node_rates.go         how `again` renews those defaults for a batch job
-//	rules_usage.go              how worlds are charged; the measured usage of a run
-//	rules_gpu_idle.go           the event and the stop for idle GPUs
-//	rules_version1.go           placement under version 1; its results must not change
+//	rules_pool_hosts.go              how hosts join, change their offer, and leave
+//	rules_pool_drain.go              cordons, drains and planned drains
+//	rules_pool_drain_reasons.go      the reasons that a closed host keeps
+//	rules_pool_moves.go              when a world leaves a host before its planned drain
+//	rules_pool_backfill.go           short worlds start on a host before its planned drain
+//	rules_pool_room.go               what hosts offer, what worlds demand, and what fits
+//	rules_pool_host_choice.go        whole hosts, and hosts that a world names or avoids
+//	rules_pool_places.go             how ranks form places, which get and lose hosts
+//	rules_pool_placement.go          how the scheduler's plans are checked; gangs
+//	rules_pool_gpu_groups.go         a place gets GPUs that are close to each other
+//	rules_pool_gpu_regroup.go        so do all places of a job, and places that came early
+//	rules_pool_preemption.go         victims, claims, saves, loans; jobs that give way
+//	rules_pool_priority.go           changing the priority of a world or job
+//	rules_pool_teams.go              the limits of teams on room and time
+//	rules_pool_default_resources.go  the defaults of teams for CPUs and memory
+//	rules_pool_node_rates.go         how `again` renews those defaults for a batch job
+//	rules_pool_usage.go              how worlds are charged; the measured usage of a run
+//	rules_pool_gpu_idle.go           the event and the stop for idle GPUs
+//	rules_pool_version1.go           placement under version 1; its results must not change
 //
-// Jobs:
+// Jobs (rules_job_):
 //
-//	rules_job_spec.go           valid specs of jobs; the names of their worlds
-//	rules_job_submit.go         the submission of a job: its names, room and rights
-//	rules_job_terms.go          the defaults that a job keeps; what again repeats
-//	rules_job_start.go          how roles are admitted, get worlds and await others
-//	rules_job_turn.go           the one turn that an array has in the queue
-//	rules_job_settle.go         what a job does when a replica or task ends
-//	rules_job_restart.go        whether and how a job restarts after a loss
-//	rules_job_change.go         stop, scale, retry, repeat, delete; withdrawn tasks
-//	rules_job_update.go         a job with one world keeps the changes to that world
-//	rules_job_end.go            how jobs end, and the jobs that wait for an end
-//	rules_job_namesakes.go      jobs that wait for earlier jobs of the same title
-//	rules_history.go            totals, summaries, and what the history keeps
-//	rules_bills.go              what a job was granted, and the times of its attempts
-//	rules_batch_record.go       the name, account and resources that sacct shows
-//	rules_latest_run.go         a job's times and hosts since its last requeue
+//	rules_job_spec.go          valid specs of jobs; the names of their worlds
+//	rules_job_submit.go        the submission of a job: its names, room and rights
+//	rules_job_terms.go         the defaults that a job keeps; what again repeats
+//	rules_job_start.go         how roles are admitted, get worlds and await others
+//	rules_job_turn.go          the one turn that an array has in the queue
+//	rules_job_settle.go        what a job does when a replica or task ends
+//	rules_job_restart.go       whether and how a job restarts after a loss
+//	rules_job_change.go        stop, scale, retry, repeat, delete; withdrawn tasks
+//	rules_job_update.go        a job with one world keeps the changes to that world
+//	rules_job_end.go           how jobs end, and the jobs that wait for an end
+//	rules_job_namesakes.go     jobs that wait for earlier jobs of the same title
+//	rules_job_history.go       totals, summaries, and what the history keeps
+//	rules_job_bills.go         what a job was granted, and the times of its attempts
+//	rules_job_batch_record.go  the name, account and resources that sacct shows
+//	rules_job_latest_run.go    a job's times and hosts since its last requeue
 //
-// Access:
+// Access (rules_access_):
 //
-//	rules_rights.go             callers, roles, teams and the owners of worlds
-//	rules_authorize.go          the rights that each request needs; proofs of members
-//	rules_identities.go         invitations, logins, Unix users and revocations
-//	rules_credential_expiry.go  lifetimes of credentials; sessions of browsers
-//	rules_secrets.go            the secret, encrypted variables, private worlds
-//	rules_private_labels.go     the labels that a private world hides
-//	rules_environment_space.go  the bound on stored scripts and environments
-//	rules_table_shares.go       the share of each team in the state's tables
-//	rules_uploads.go            uploaded archives: rights, space and lifetime
+//	rules_access_rights.go             callers, roles, teams and the owners of worlds
+//	rules_access_authorize.go          the rights that each request needs; proofs of members
+//	rules_access_identities.go         invitations, logins, Unix users and revocations
+//	rules_access_credential_expiry.go  lifetimes of credentials; sessions of browsers
+//	rules_access_secrets.go            the secret, encrypted variables, private worlds
+//	rules_access_private_labels.go     the labels that a private world hides
+//	rules_access_environment_space.go  the bound on stored scripts and environments
+//	rules_access_table_shares.go       the share of each team in the state's tables
+//	rules_access_uploads.go            uploaded archives: rights, space and lifetime
 //
 // The tables of the store:
 //
@@ -294,7 +294,7 @@
 //
 //  1. Add a TimerKind, and a list of generations to Due in entry.proto. If the timer counts from a
 //     new time, add that to WorldRecord and bound it in store_bounds.go.
-//  2. Add a row at the end of worldTimers in rules_world_timers.go. It has the deadline, the
+//  2. Add a row at the end of worldTimers in rules_log_world_timers.go. It has the deadline, the
 //     action, the explanation, the shift at a restore, and the effect of the mass-expiry brake.
 //  3. Call State.armTimer in each rule that sets the deadline or makes it earlier. The leader finds
 //     a later deadline by itself.
@@ -307,7 +307,7 @@
 //
 // Nodes replay old entries, and nodes of different versions run together. So once a rule was
 // released, it must keep its effect on the entries that follow it. A changed rule gets a gate of
-// the open version in rules_versions.go, and applies only if State.follows that gate. The state
+// the open version in rules_log_versions.go, and applies only if State.follows that gate. The state
 // moves to a version when all voters know it. Texts that are stored (reasons, causes, events,
 // answers) are part of the rules. TestGolden fails if a rule changes without a gate.
 package fsm

@@ -19,9 +19,9 @@ import (
 // drain that ends a world counts as a failure by the fault of its host.
 //
 // The loss may be only the result of trouble in another world, so firstTrouble finds the trouble
-// that came first (rules_blame_jobs.go). That may be in a world that has failed earlier, but is
-// still ending. It may also be in a world that would have recovered, if the failed role needs it
-// (`after`), or if it has just lost hosts. The first row that applies gives the policy:
+// that came first (rules_failure_blame_jobs.go). That may be in a world that has failed earlier,
+// but is still ending. It may also be in a world that would have recovered, if the failed role
+// needs it (`after`), or if it has just lost hosts. The first row that applies gives the policy:
 //
 //	the role with the first trouble has job_restarts   its jobPolicy, with that limit
 //	that trouble is no program's fault, and the role   the jobPolicy of that role
@@ -40,9 +40,10 @@ import (
 //	the world with the first trouble ended at  The job fails.
 //	its time limit, or by its own give_up_on
 //	the world of the loss ended in that way    The job fails, unless a host is at fault.
-//	otherwise                                  The rules of worlds decide (rules_restart.go). In
-//	                                           short, the job fails if the program is at fault and
-//	                                           the role has reached the policy's limit.
+//	otherwise                                  The rules of worlds decide
+//	                                           (rules_failure_restart.go). In short, the job fails
+//	                                           if the program is at fault and the role has
+//	                                           reached the policy's limit.
 //
 // Each role has its own count. As in a world, progress and the policy's window clear it, and the
 // late fault of a GPU refunds a restart. The policy's give_up_on fails the job with restarts left.

@@ -48,7 +48,7 @@ import (
 //	every task has an outcome        The array completes if all have completed. If any task has
 //	                                 failed or was stopped, the array fails.
 //	max_failed tasks have failed     The array fails. Stopped tasks do not count, nor do those
-//	                                 that the machine has failed (rules_fault.go).
+//	                                 that the machine has failed (rules_failure_fault.go).
 //	otherwise                        The next tasks get worlds, as far as mayQueueTask allows.
 //
 // A job that completes, fails or is stopped is Stopping until its remaining worlds have ended.
@@ -57,8 +57,8 @@ import (
 //
 // A job that is ending or restarting ignores further losses of replicas. But while the worlds of a
 // failing job end, a lost host, a GPU or a late crash can still take the blame, and turn the
-// failure into a restart (rules_blame_jobs.go). Once it is settled, a living job either has worlds,
-// or waits for its dependencies or namesakes and has none.
+// failure into a restart (rules_failure_blame_jobs.go). Once it is settled, a living job either has
+// worlds, or waits for its dependencies or namesakes and has none.
 //
 // See jobs_roles.txt, jobs_arrays.txt, jobs_max_failed.txt and jobs_room.txt in testdata.
 

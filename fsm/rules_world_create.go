@@ -37,7 +37,7 @@ import (
 //	numbered      createNumbered  adds a number to the name, so that the name is free
 //
 // Jobs create their worlds with addNewWorld. rules_world_spec.go defines which specs are valid,
-// and rules_naming.go which name a world gets.
+// and rules_world_naming.go which name a world gets.
 //
 // Scripts in testdata: world_lifecycle.txt, world_out_of_shape.txt, world_labels_only.txt,
 // hosts_per_host.txt, again.txt and people_again.txt.

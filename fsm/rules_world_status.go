@@ -19,7 +19,7 @@ import (
 //	the world                                what follows
 //	has an operation with open targets       it stays Stopping or Restarting
 //	has an operation, and restarts           its next attempt begins
-//	has crashed, and an Xid may excuse it    it stays Stopping (rules_gpu_wait.go)
+//	has crashed, and an Xid may excuse it    it stays Stopping (rules_failure_gpu_wait.go)
 //	has an operation, and an end             it ends with that condition
 //	awaits its creation                      it is removed if it is empty
 //	has only completed ranks                 it ends as Completed

@@ -19,7 +19,7 @@ import (
 //
 // Records are replaced, never changed. The rules write through put…, update… and drop…, which feed
 // the digest. The methods of accessTable only keep the indexes and counts, so the loader uses them
-// directly. For the rules, see rules_identities.go and rules_credential_expiry.go.
+// directly. For the rules, see rules_access_identities.go and rules_access_credential_expiry.go.
 
 // accessTable has the identities and the browsers. All fields but byName and browsers are derived.
 type accessTable struct {

@@ -31,7 +31,8 @@ import (
 // file that a released version has written. The text of an error becomes the stored refusal of the
 // restore, so that text cannot change either. For this reason errBounds names no field.
 //
-// The tests in bounds_test.go build the largest records, and restore files with extreme values.
+// The tests in store_bounds_test.go build the largest records, and restore files with extreme
+// values.
 
 const (
 	// MaxRequest limits the size of a client's request, in bytes. Requests are logged, and parts of

@@ -25,8 +25,8 @@ import (
 //
 // The numbers of events have gaps, since other things draw numbers too. So an event also has two
 // positions, which count 1, 2, 3 … in the cluster and in its world. Receivers confirm positions
-// (rules_notify.go). Watchers use numbers: the core record has the last number that the cluster's
-// ring has dropped, and the same for the audit ring.
+// (rules_log_notify.go). Watchers use numbers: the core record has the last number that the
+// cluster's ring has dropped, and the same for the audit ring.
 //
 // A world can be forgotten while its receiver is down. Its unconfirmed events then move from its
 // ring to a backlog, which only the leader reads. The backlog ends when they are confirmed or given

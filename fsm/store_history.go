@@ -14,8 +14,8 @@ import (
 )
 
 // This file stores the history: one record for each ended job that the state has forgotten. A
-// world that was submitted on its own counts as a job. rules_history.go decides when a record is
-// added, what its summary says, and when it is too old.
+// world that was submitted on its own counts as a job. rules_job_history.go decides when a record
+// is added, what its summary says, and when it is too old.
 //
 // A record is a pastJob. It consists of an encoded summary and a head, which has the few facts by
 // which callers select jobs. Worlds and jobs that the state still has get a head on demand, so

@@ -60,7 +60,7 @@ type pool struct {
 	// growing has the generations of the worlds with a growth and an image.
 	growing btree.Set[uint64]
 
-	// These fields serve the rules of version 1, in rules_version1.go.
+	// These fields serve the rules of version 1, in rules_pool_version1.go.
 	demands []*countedDemand // of the waiting worlds
 	grown   bool             // a waiting world may fit since the last fillPlaces
 	queue   []*world         // a buffer of fillPlaces

@@ -658,7 +658,7 @@ func (s *State) deriveJobIndexes() {
 	}
 }
 
-// A restore loads its file in chunks, one for each command. rules_restore.go has the rules.
+// A restore loads its file in chunks, one for each command. rules_log_restore.go has the rules.
 
 // stagedRestore is a restore in progress. It is part of the state but of no snapshot, so no
 // snapshot is taken until it ends.

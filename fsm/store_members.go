@@ -32,7 +32,7 @@ import (
 //	Expired, ConnectionFailure  isLost          the cluster has given it up; it may return
 //	Completed, Failed, Stopped  hasFinalHealth  this incarnation has ended
 //
-// A hosted rank also has the state of its run (rules_runs.go), which changes independently.
+// A hosted rank also has the state of its run (rules_member_runs.go), which changes independently.
 // store_check.go verifies the counts and the indexes against the records.
 
 // record is a host, a worker or a Detached member, as the state stores it. Readers may keep a
@@ -264,7 +264,7 @@ func (r *record) setExit(exit *musterv1.Exit) {
 	r.setExtras(x)
 }
 
-// imageWait returns why the run may not start yet (rules_image_wait.go). r may be nil.
+// imageWait returns why the run may not start yet (rules_world_image_wait.go). r may be nil.
 func (r *record) imageWait() musterv1.Assignment_ImageWait {
 	if r == nil || r.extra == nil {
 		return notWaiting
@@ -588,7 +588,7 @@ func (s *State) announceWorldAddresses(rec *musterv1.WorldRecord) {
 
 // An order is pending until its addressee has accepted it. State.pending lists the pending orders
 // of each addressee, ascending. They follow from the records of hosted ranks and of stop targets
-// (rules_orders.go), so this index is neither saved nor part of the digest.
+// (rules_member_orders.go), so this index is neither saved nor part of the digest.
 
 // pendingOrder is an entry of State.pending. It points at the record from which the order follows.
 type pendingOrder struct {

@@ -33,7 +33,7 @@ import (
 //     no outcome.
 //   - Beyond maxOutcomeBytes in all, old worlds lose their outcomes, but keep their records.
 //
-// A stored part never changes, since snapshots share it. world_outcomes_test.go tests the encoding
+// A stored part never changes, since snapshots share it. store_outcomes_test.go tests the encoding
 // and the limits.
 
 const (

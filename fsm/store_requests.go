@@ -5,7 +5,7 @@ import (
 )
 
 // The table of requests: the answers that the state remembers, so that a retry is not applied
-// again. rules_requests.go decides which requests get a record.
+// again. rules_log_requests.go decides which requests get a record.
 //
 // The table is never full, so no client can fill it and block others. Instead it drops its oldest
 // records, while one of these holds:

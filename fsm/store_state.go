@@ -82,7 +82,7 @@ type State struct {
 	unhealthy  uint32   // derived: the number of supervised members that are not healthy
 	shared     interner // the strings that the records of members share
 
-	// Orders that are due, see rules_orders.go.
+	// Orders that are due, see rules_member_orders.go.
 	pending      map[id.Seat][]pendingOrder // derived: the orders of each addressee, ascending
 	pendingCount int                        // derived: the number of all those orders
 

@@ -9,7 +9,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// This file stores stop operations. Their rules are in rules_stop.go and rules_stop_deadline.go.
+// This file stores stop operations. Their rules are in rules_world_stop.go and
+// rules_world_stop_deadline.go.
 //
 // An operation has one record, and one more for each target: a member that it waits or has waited
 // for. Targets are only appended, so the rules identify a target by its position. A target is open

@@ -25,7 +25,7 @@ import (
 // members' records: rankTable.dense has the slots, and State.alive has the incarnations that are
 // Alive. Only storeMember and dropMember write those two, so they always agree with the records.
 //
-// The tests are in container_column_test.go and container_ranks_test.go.
+// The tests are in store_tables_column_test.go and store_tables_ranks_test.go.
 
 // Columns.
 

@@ -8,7 +8,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// The state has three things for teams. rules_teams.go and rules_usage.go explain them.
+// The state has three things for teams. rules_pool_teams.go and rules_pool_usage.go explain them.
 //
 //   - The limits are one record for each team that has any.
 //   - The allocations of worlds, teams and owners are sums over the places. They are derived, so

@@ -6,8 +6,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// State.archives has the records of uploaded archives, which rules_uploads.go explains. The key is
-// the team and the hash, so two teams that upload the same content have a record each.
+// State.archives has the records of uploaded archives, which rules_access_uploads.go explains. The
+// key is the team and the hash, so two teams that upload the same content have a record each.
 
 func archiveKey(team string, hash []byte) string { return team + "\x00" + string(hash) }
 

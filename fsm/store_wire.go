@@ -24,7 +24,7 @@ import (
 //
 // The integer literals are the field numbers of snapshot.proto and the files that it imports. A new
 // field of ProcRecord needs a line in both appendMember and memberReader.read. The tests in
-// persist_wire_test.go compare both with protobuf.
+// store_wire_test.go compare both with protobuf.
 //
 // A nested message begins with its length, which is unknown until its fields are written. So the
 // fields come first, and fieldWriter.wrap then inserts the tag and the length before them.

@@ -43,8 +43,8 @@ type world struct {
 	// allocation is the room that the places take on their hosts.
 	allocation Room
 
-	// Only the rules of version 1 use these two fields (rules_version1.go). demand is set while the
-	// world waits, unless the wait began with this command. queued equals rec as long as placement
+	// Only the rules of version 1 use these two fields (rules_pool_version1.go). demand is set while
+	// the world waits, unless the wait began with this command. queued equals rec as long as placement
 	// has nothing to change in that record.
 	demand *countedDemand
 	queued *musterv1.WorldRecord

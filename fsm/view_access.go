@@ -14,8 +14,8 @@ import (
 // Reads about access: credentials, their expiry, ciphertexts and uploads.
 //
 // A server turns the hash of a credential into a Caller with Identify or IdentifyBrowser. They only
-// find the record, also that of a revoked or expired credential. RightsOf (rules_rights.go) decides
-// whether the credential is valid.
+// find the record, also that of a revoked or expired credential. RightsOf (rules_access_rights.go)
+// decides whether the credential is valid.
 //
 // Identities, Download and AdmitArchive answer a caller, and respect its rights. The other reads
 // serve the node itself, and check no rights. Some of them return passes or ciphertexts.
@@ -175,7 +175,7 @@ func (s *State) ExpiringHosts(within time.Duration) []*ExpiringHosts {
 	return all
 }
 
-// The secret and its ciphertexts: see rules_secrets.go.
+// The secret and its ciphertexts: see rules_access_secrets.go.
 
 // Security returns how the cluster protects its connections; nil if it never had a secret. The
 // caller must not change the result.
@@ -206,7 +206,7 @@ func (s *State) Environments() (all []*musterv1.Environment) {
 	return all
 }
 
-// Uploads: see rules_uploads.go.
+// Uploads: see rules_access_uploads.go.
 
 // Archives returns the records of all archives.
 func (s *State) Archives() []*musterv1.ArchiveRecord { return s.archives.Values() }

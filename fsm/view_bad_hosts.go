@@ -5,8 +5,8 @@ import (
 )
 
 // The hosts that an array avoids. The rules record on which hosts its tasks have failed
-// (rules_bad_hosts.go). Such a host is only a suspect, since the program may fail everywhere.
-// Listings show a suspect as avoided once a task runs or has completed on another host.
+// (rules_failure_bad_hosts.go). Such a host is only a suspect, since the program may fail
+// everywhere. Listings show a suspect as avoided once a task runs or has completed on another host.
 //
 // See jobs_bad_host.txt and jobs_bad_host_waits.txt in testdata.
 

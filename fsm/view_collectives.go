@@ -6,7 +6,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Views of watched collectives. rules_collectives.go has the model.
+// Views of watched collectives. rules_member_collectives.go has the model.
 
 // AwaitsVerdict returns a world whose stall needs a CollectiveFinding, and the time of the cluster
 // clock from which that is due. The world is nil if it needs none.

@@ -14,7 +14,7 @@ import (
 //	stops already, or has left the host      none
 //	reaches its time limit before the drain  none
 //	is not restarted                         stop
-//	has reported a save, or its job has      none: it moves after a save (rules_moves.go)
+//	has reported a save, or its job has      none: it moves after a save (rules_pool_moves.go)
 //	any other                                restart
 //
 // TestPlannedDrain_NamesTheJobsThatItEnds in cmd/testing/e2e/process shows these cases.

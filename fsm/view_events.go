@@ -185,7 +185,7 @@ func (s *State) visibleGenerations(r Rights, world string) []*musterv1.WorldReco
 	return slices.DeleteFunc(recs, func(rec *musterv1.WorldRecord) bool { return !s.sees(r, rec) })
 }
 
-// Notice is what a receiver of events gets next. See rules_notify.go.
+// Notice is what a receiver of events gets next. See rules_log_notify.go.
 type Notice struct {
 	// URL is the address of the receiver.
 	URL string

@@ -6,8 +6,8 @@ import (
 )
 
 // This file has the views that the leader needs to relay an exec (system/execs), and to complete
-// the rounds of PMI (system/pmi). Both keep their own state outside the log. rules_exec.go explains
-// an exec, and has the checks that these views share with Apply.
+// the rounds of PMI (system/pmi). Both keep their own state outside the log. rules_world_exec.go
+// explains an exec, and has the checks that these views share with Apply.
 //
 // The check of an exec returns the generation of its world. The leader finds ranks and targets by
 // that generation, so a command never reaches a new world of the same name.

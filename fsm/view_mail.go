@@ -2,7 +2,7 @@ package fsm
 
 import musterv1 "muster/proto/muster/v1"
 
-// This file has what the leader reads to send the mail of jobs. See rules_mail.go.
+// This file has what the leader reads to send the mail of jobs. See rules_log_mail.go.
 
 // DueMail is the next mail about a job.
 type DueMail struct {

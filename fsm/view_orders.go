@@ -19,7 +19,8 @@ import (
 // session or with a leader. A message describes the state at that moment: an order that is sent
 // again has the same id, but may have newer contents.
 //
-// An order is sent until its addressee confirms it. rules_orders.go decides which are pending:
+// An order is sent until its addressee confirms it. rules_member_orders.go decides which are
+// pending:
 //
 //	SpawnOrder     A host starts a rank. The order has all that the agent needs to know.
 //	StopRankOrder  A host ends the program of a rank.
@@ -27,7 +28,8 @@ import (
 //
 // A notice tells a program, through its host, that a preemption or a drain will end it, or that its
 // time limit is near. Notices are not confirmed. Each message replaces all earlier ones. It also
-// lists the runs with an image that may start (rules_image_wait.go), and the images to prefetch.
+// lists the runs with an image that may start (rules_world_image_wait.go), and the images to
+// prefetch.
 //
 // Scripts in testdata: hosts_orders.txt, hosts_gang.txt, gpus_unrequested.txt, jobs_roles.txt and
 // hosts_log_file_ends.txt. For notices: preempt_saves.txt, drain_by.txt, time_limit.txt.

@@ -22,7 +22,7 @@ import (
 // drop. If the cluster has dropped that event too, a world of this epoch has at least ended.
 // fateOfLogs has the cases.
 //
-// No script shows these reads. The tests of LogFates are in query_log_fates_test.go.
+// No script shows these reads. The tests of LogFates are in view_output_test.go.
 
 // RunningOutput returns up to limit runs that hosts have now, of the ranks [from, to) of a
 // generation. It has visited the ranks below next, and at most explainStep of them. The attempt of

@@ -15,7 +15,7 @@ import (
 //  1. A new scheduler reads all hosts and worlds that WholePool names.
 //  2. After that it reads only what the PoolChanges of each entry name, with PoolHost, PoolWorld
 //     and TeamRecords.
-//  3. It proposes its plan, which rules_placement.go checks against the state.
+//  3. It proposes its plan, which rules_pool_placement.go checks against the state.
 //
 // The values that these functions return never change, so the scheduler may keep them. Its copy can
 // be behind the state. That is safe, since the state refuses a plan that does not fit.

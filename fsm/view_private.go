@@ -9,9 +9,10 @@ import (
 
 // Concealing private worlds in answers.
 //
-// The rules keep the words of a private world in a few fields (rules_secrets.go). A view has these
-// fields for every caller that sees the world. The server then passes the answer to Conceal, which
-// finds the views in it, and removes the words unless PermitPrivate lets the caller read them:
+// The rules keep the words of a private world in a few fields (rules_access_secrets.go). A view has
+// these fields for every caller that sees the world. The server then passes the answer to Conceal,
+// which finds the views in it, and removes the words unless PermitPrivate lets the caller read
+// them:
 //
 //	view         loses
 //	WorldView    the texts of its program, its upload, output files and receiver of events, and the
@@ -20,8 +21,8 @@ import (
 //	JobSummary   its command line, and the account, QOS and comment of its batch record
 //	ProcView     its last lines, the causes of its failed actors, and the notes of its standby
 //
-// The first three also lose their private labels (rules_private_labels.go), and the finding of
-// their trouble.
+// The first three also lose their private labels (rules_access_private_labels.go), and the finding
+// of their trouble.
 //
 // Views share messages with the state. So Conceal changes only the views themselves, and replaces
 // a message in them by a changed copy. If the state has forgotten a world, Conceal hides its words

@@ -23,7 +23,7 @@ import (
 // A read decides nothing. The leader may propose a command because of a read, but the state can
 // change before that command is applied, so the rules check it again.
 //
-// See clock.txt and dropped.txt in testdata for Status, and member_brake_test.go for Agents.
+// See clock.txt and dropped.txt in testdata for Status, and rules_member_brake_test.go for Agents.
 
 // Status returns a summary of the state, without the pool.
 func (s *State) Status() *musterv1.StateStatus {
@@ -430,7 +430,7 @@ func (s *State) ShortestLeaseNs() int64 {
 	return shortest
 }
 
-// Settings. Their table and their ranges are in rules_settings.go.
+// Settings. Their table and their ranges are in rules_log_settings.go.
 
 // Settings returns the present settings, which the caller must not change; nil before the first
 // TermStart.

@@ -14,10 +14,10 @@ import (
 // leader adds the jobs that cannot start (system/trouble.go). Nothing is stored, so trouble ends
 // with its cause. For a world, the first row that applies decides:
 //
-//	hung         its stall was named, or has a verdict (rules_progress.go)
-//	idle         the last survey has marked its idle group (rules_gpu_idle.go)
+//	hung         its stall was named, or has a verdict (rules_member_progress.go)
+//	idle         the last survey has marked its idle group (rules_pool_gpu_idle.go)
 //	crash loop   three restarts count, and its last three failures came within an hour
-//	slow         it has a slow rank (rules_collectives.go), or a straggler (view_ranks.go)
+//	slow         it has a slow rank (rules_member_collectives.go), or a straggler (view_ranks.go)
 //	drain        a planned drain will end its work (view_drains.go)
 //
 // An array or a job of roles has the gravest trouble among its worlds.

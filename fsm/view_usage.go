@@ -16,7 +16,7 @@ import (
 //	PlacedUsage   the samples of one host's runs                the report of that host
 //	GPUSurvey     how busy GPUs are, and which jobs are idle    the reports of all hosts
 //
-// The state records usage only at certain moments (rules_usage.go), so Usage adds what living
+// The state records usage only at certain moments (rules_pool_usage.go), so Usage adds what living
 // worlds have used since then. Samples are not part of the state. The views accept the samples of a
 // host only for worlds with a place there, so a host speaks only for its own runs.
 //
@@ -153,8 +153,8 @@ func (s *State) PlacedUsage(host id.Member, usage *musterv1.HostUsage) []*muster
 // The survey of GPUs.
 //
 // A survey has two phases. It first visits each host, adds up the loads of GPUs, and collects the
-// idle places by their idle group, which rules_gpu_idle.go defines. It then checks each group: a
-// group is idle only if its idle places have all its GPUs. A rank without a sample is never idle.
+// idle places by their idle group, which rules_pool_gpu_idle.go defines. It then checks each group:
+// a group is idle only if its idle places have all its GPUs. A rank without a sample is never idle.
 //
 // The state may change between two steps, so a host or a world may be gone when its turn comes.
 

@@ -40,7 +40,7 @@ import (
 // span several pages appears on each of them.
 //
 // The command `view` of the scripts in testdata prints a page; see world_lifecycle.txt. The tests
-// of filters and pages are in query_view_test.go.
+// of filters and pages are in view_worlds_test.go.
 
 // Numbers of procs on a page of a View.
 const (

@@ -20,10 +20,10 @@ func TestGates_HaveNames(t *testing.T) {
 	texts := textFiles(t)
 	for _, name := range goFiles(t) {
 		found := comparedVersion.FindAllString(texts[name], -1)
-		if match("fsm/**", name) && name != "fsm/rules_versions.go" {
+		if match("fsm/**", name) && name != "fsm/rules_log_versions.go" {
 			found = append(found, bareVersion.FindAllString(texts[name], -1)...)
 		}
-		assert.Empty(t, found, "%s names a version; name the behaviour in fsm/rules_versions.go, and use that", name)
+		assert.Empty(t, found, "%s names a version; name the behaviour in fsm/rules_log_versions.go, and use that", name)
 	}
 }
 

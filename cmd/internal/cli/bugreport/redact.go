@@ -9,8 +9,8 @@ import (
 )
 
 // Servers do not quote credentials or private jobs in logs, alarms, metrics or host records: see
-// fsm/rules_secrets.go. Two sources remain. An administrator's status describes webhooks, and
-// people can paste anything into a label or the reason of a cordon.
+// fsm/rules_access_secrets.go. Two sources remain. An administrator's status describes webhooks,
+// and people can paste anything into a label or the reason of a cordon.
 
 // restOfWord stops at the end of a JSON string, but not at an escaped character such as "&".
 const restOfWord = `(?:[^\s"\\]|\\u[0-9a-f]{4})*`

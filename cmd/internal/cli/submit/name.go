@@ -20,8 +20,8 @@ import (
 // If another team holds the name of a job with `--name lab`, the job gets a number, and lab becomes
 // its short name: an alias in its owner's commands. lookup/short_name.go has the details.
 //
-// The servers decide that in one step (fsm/rules_naming.go). Only under older rules does the client
-// look first, and then two submissions at once can make two jobs:
+// The servers decide that in one step (fsm/rules_world_naming.go). Only under older rules does the
+// client look first, and then two submissions at once can make two jobs:
 //
 //	the name                                  the request is for
 //	is the short name of the caller's lab-7   lab-7, so it repeats or replaces that job, or is refused

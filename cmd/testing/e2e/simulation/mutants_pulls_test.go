@@ -2,7 +2,7 @@ package simulation
 
 // pullMutants let a world pay for its pull, or start too early.
 var pullMutants = []mutant{
-	{"a pull counts toward the time limit", "pull-charge", "fsm/rules_time_limit.go", []string{
+	{"a pull counts toward the time limit", "pull-charge", "fsm/rules_world_time_limit.go", []string{
 		"pulls := s.onlyAwaitsImage(w)", "pulls := false",
 	}},
 	{"a rank starts before the other hosts have its image", "pull-wait,pull-charge", "transport/client/host_lease.go", []string{

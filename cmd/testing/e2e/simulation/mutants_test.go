@@ -52,26 +52,26 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 	{"a client reads the real clock", "repeats", "transport/client/delay.go", []string{
 		"rand.N(pause)", "readClock(clockAwake)%pause",
 	}},
-	{"a stop gives hosts away before its ranks have ended", "taken-early", "fsm/rules_stop.go", []string{
+	{"a stop gives hosts away before its ranks have ended", "taken-early", "fsm/rules_world_stop.go", []string{
 		"default:\n\t\ti := s.addTarget(op, w, member)\n\t\ts.stopThroughHost(op, w, i)",
 		"default:\ns.finishTarget(op, w, s.addTarget(op, w, member), notStarted)",
 	}},
-	{"a planned drain begins at once", "outcome", "fsm/rules_drain.go", []string{
+	{"a planned drain begins at once", "outcome", "fsm/rules_pool_drain.go", []string{
 		"q.GetByNs() != 0 &&", "false &&",
 	}},
-	{"a planned drain never begins", "devices", "fsm/rules_drain.go", []string{
+	{"a planned drain never begins", "devices", "fsm/rules_pool_drain.go", []string{
 		"s.armDrain(h)", "",
 	}},
-	{"a requeue is counted as a restart", "restarts", "fsm/rules_requeue.go", []string{
+	{"a requeue is counted as a restart", "restarts", "fsm/rules_failure_requeue.go", []string{
 		"musterv1.Cause_FAULT_REQUEST", "musterv1.Cause_FAULT_UNSPECIFIED",
 	}},
-	{"an account loses the time of restarts", "outcome", "fsm/rules_account.go", []string{
+	{"an account loses the time of restarts", "outcome", "fsm/rules_world_account.go", []string{
 		"l.bookAs(duringStop, untilNs)", "_, l.BookedNs = duringStop, untilNs",
 	}},
-	{"a request id is forgotten", "linearizable", "fsm/rules_requests.go", []string{
+	{"a request id is forgotten", "linearizable", "fsm/rules_log_requests.go", []string{
 		"s.rememberRequest(meta.GetId(), sum, outcome, number)", "_ = number",
 	}},
-	{"a Place is not verified", "devices", "fsm/rules_placement.go", []string{
+	{"a Place is not verified", "devices", "fsm/rules_pool_placement.go", []string{
 		" || (h.closed != noObstacle && !s.takesAsBackfill(h, w))", "",
 		"!h.unused().Plus(b.extraRoom[number]).Covers(need)", "false",
 		"b.allocation.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
@@ -79,26 +79,26 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 	{"a free GPU loses its share", "system/scheduler.TestPlan_FreeGPUsKeepTheirShare", "system/scheduler/restraint.go", []string{
 		"r&sparesGPUs != 0 && room.GPUs > 0", "r&sparesGPUs != 0 && room.GPUs > 1",
 	}},
-	{"a user's limit forgets a GPU", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/rules_teams.go", []string{
+	{"a user's limit forgets a GPU", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/rules_pool_teams.go", []string{
 		"ofOwner, more)", "ofOwner.Minus(Room{GPUs: 1}), more)",
 	}},
 	{"a device is freed before its process has ended", "devices", "transport/client/host_rank.go", []string{
 		" || other.competesWith(r)", "",
 	}},
-	{"a lost host is counted as a restart", "restarts", "fsm/rules_restart.go", []string{
+	{"a lost host is counted as a restart", "restarts", "fsm/rules_failure_restart.go", []string{
 		"isFree := !isProgramAtFault(cause)",
 		`isFree := !isProgramAtFault(cause) && cause.GetMachine() == ""`,
 	}},
 	{"every role pays for a restart of its job", "restarts", "fsm/rules_job_restart.go", []string{
 		"&musterv1.Cause{Fault: musterv1.Cause_FAULT_PEER}", "&musterv1.Cause{}",
 	}},
-	{"roles that have left their hosts together never queue again", "progress", "fsm/rules_preemption.go", []string{
+	{"roles that have left their hosts together never queue again", "progress", "fsm/rules_pool_preemption.go", []string{
 		"case !anyIsStopping && ", "case false && !anyIsStopping && ",
 	}},
-	{"a stop that a restore has undone is counted as a restart", "restarts", "fsm/rules_blame.go", []string{
+	{"a stop that a restore has undone is counted as a restart", "restarts", "fsm/rules_failure_blame.go", []string{
 		"case exit.GetOrdered():", "case false:",
 	}},
-	{"a preemption is counted as a restart", "restarts", "fsm/rules_preemption.go", []string{
+	{"a preemption is counted as a restart", "restarts", "fsm/rules_pool_preemption.go", []string{
 		"s.newCause(musterv1.Cause_FAULT_PREEMPTION, why)", "s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, why)",
 	}},
 	{"hosts of an elastic world get different sizes", "size", "fsm/view_orders.go", []string{
@@ -129,7 +129,7 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 	{"a watch goes on from now after a reconnect", "watch", "transport/client/watch.go", []string{
 		"pause.reset()", "pause.reset()\nnext.From = 0",
 	}},
-	{"the state machine reads a clock", "replicas", "fsm/rules_restart.go", []string{
+	{"the state machine reads a clock", "replicas", "fsm/rules_failure_restart.go", []string{
 		"rec.PausedUntilNs = s.core.ClockNs + pauseNs", "rec.PausedUntilNs = s.core.ClockNs + pauseNs - time.Now().UnixMilli()%100",
 	}},
 	{"an order that has waited for a new lease is never executed", "progress", "transport/client/receive.go", []string{

@@ -31,8 +31,8 @@ const (
 	requeueRules     = 4 // requeues on request, and the other fields of drawOrder
 )
 
-// The gates that change what a check may demand. fsm/rules_versions.go has the same names, and says
-// what the rules did before each.
+// The gates that change what a check may demand. fsm/rules_log_versions.go has the same names, and
+// says what the rules did before each.
 const (
 	leaderSchedules         = 2
 	restartAwaitsOrders     = 2

@@ -16,7 +16,7 @@ import (
 func TestGates_HaveTheVersionsOfTheStateMachine(t *testing.T) {
 	ours, err := os.ReadFile("rules.go")
 	require.NoError(t, err)
-	theirs, err := os.ReadFile("../../../../fsm/rules_versions.go")
+	theirs, err := os.ReadFile("../../../../fsm/rules_log_versions.go")
 	require.NoError(t, err)
 	block := regexp.MustCompile(`(?s)// The gates that.*?\n\)`).Find(ours)
 	gates := regexp.MustCompile(`(\w+) += (\d+)`).FindAllSubmatch(block, -1)

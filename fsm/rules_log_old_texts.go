@@ -1,0 +1,117 @@
+package fsm
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Only this file searches the sentences of the rules. The first part finds the facts that older
+// rules and agents tell only in words (rules_log_details.go). The second part rewords stored texts.
+
+// saysNotNeeded is how older rules recognize CODE_NOT_NEEDED. The reason of a stop can mislead it.
+func saysNotNeeded(end *musterv1.Condition) bool {
+	return strings.HasPrefix(end.Reason, "it waited for a failure of ")
+}
+
+// withGuessedDetail returns the condition of an array or a job of roles, with the detail that older
+// rules did not store. If such a job has failed, its reason does not begin with a user's words.
+func withGuessedDetail(c *musterv1.Condition) *musterv1.Condition {
+	if c.Detail != nil || c.Status != musterv1.Status_STATUS_FAILED || !saysNotNeeded(c) {
+		return c
+	}
+	c = proto.CloneOf(c)
+	c.Detail = &musterv1.Detail{Code: musterv1.Detail_CODE_NOT_NEEDED}
+	return c
+}
+
+// saysStalled stands in for CODE_STALLED. c may be nil.
+func saysStalled(c *musterv1.Cause) bool { return c.GetExit().GetFailure() == stallFailure }
+
+// saysOutOfMemory stands in for Exit.out_of_memory.
+func saysOutOfMemory(failure string) bool { return strings.HasPrefix(failure, outOfMemory) }
+
+// reportedFailure returns the failure of an exit, also if withoutPrivateFailure has moved it.
+// So the result may be private. exit may be nil.
+func reportedFailure(exit *musterv1.Exit) string {
+	if exit.GetFailure() != privateReason {
+		return exit.GetFailure()
+	}
+	lastLine := exit.LastLines[strings.LastIndexByte(exit.LastLines, '\n')+1:]
+	return strings.TrimPrefix(lastLine, "muster: ")
+}
+
+// hasLogFileNote reports whether the present attempt of a world has its note on a log file.
+func hasLogFileNote(rec *musterv1.WorldRecord) bool {
+	if rec.LogFileNoteAttempt != nil {
+		return rec.GetLogFileNoteAttempt() == rec.Attempt
+	}
+	return strings.HasPrefix(rec.LogFileNote, fmt.Sprintf("in attempt %d, ", rec.Attempt))
+}
+
+// Rewording.
+
+// cutStderrPrefix removes the mark of the error file from Started.log_file_error.
+func cutStderrPrefix(why string) (rest string, found bool) {
+	return strings.CutPrefix(why, stderrPrefix)
+}
+
+// describeUnreadable returns the rest of a sentence that begins with "rank 3 on b".
+func (s *State) describeUnreadable(p *musterv1.Progress) string {
+	if strings.HasPrefix(p.Unreadable, "its host cannot store ") && s.follows(progressBlamesHost) {
+		return "cannot report its progress, so no hang is detected: " + p.Unreadable
+	}
+	return fmt.Sprintf("has a progress file that cannot be read, so no hang is detected: %s; "+
+		"write STEP, STEP PHASE or PHASE to $MUSTER_PROGRESS, such as 120 or 120 save", p.Unreadable)
+}
+
+// isFailureQuoting reports whether a condition is a failure whose reason quotes a cause, which may
+// be nil. A summary then shows that cause in place of the longer reason.
+func isFailureQuoting(c *musterv1.Condition, cause *musterv1.Cause) bool {
+	hasFailed := c.Status == musterv1.Status_STATUS_FAILED
+	return hasFailed && cause.GetText() != "" && strings.Contains(c.Reason, cause.Text)
+}
+
+// withCorrectedReason returns a copy of a condition whose reason quotes the corrected cause instead
+// of the old cause. The condition may be nil.
+func withCorrectedReason(condition *musterv1.Condition, old, corrected *musterv1.Cause) *musterv1.Condition {
+	condition = proto.CloneOf(condition)
+	if condition != nil && !strings.Contains(condition.Reason, corrected.Text) {
+		condition.Reason = clip(strings.Replace(condition.Reason, old.Text, corrected.Text, 1))
+	}
+	return condition
+}
+
+// rewordForJob changes the refusal of a rule about worlds so that it speaks of a job. The refusal
+// may be nil.
+func rewordForJob(refusal *musterv1.Refusal) *musterv1.Refusal {
+	if refusal != nil {
+		refusal.Message = strings.Replace(refusal.Message, " world ", " job ", 1)
+	}
+	return refusal
+}
+
+// phrasesOnRights are the further words of refusals for lack of rights. Each has a space, so it is
+// no part of a name.
+var phrasesOnRights = strings.NewReplacer(
+	"own worlds; ask", "own jobs; ask", "read worlds", "read jobs", "into worlds", "into jobs", "upload of a world", "upload of a job",
+	"you created it", "you submitted it", "root; create it again", "root; submit it again",
+)
+
+// rewordLackOfRights changes a refusal such as "cannot stop world x: …", which may be nil.
+func (s *State) rewordLackOfRights(refusal *musterv1.Refusal) *musterv1.Refusal {
+	if refusal == nil || !s.follows(textsSpeakOfJobs) {
+		return refusal
+	}
+	action, rest, namesWorld := strings.Cut(refusal.Message, " world ")
+	followsName := strings.Contains(action, ":") || strings.HasSuffix(action, " job")
+	isForMember := action == "cannot join" || action == "cannot reserve"
+	if namesWorld && !followsName && !isForMember {
+		refusal.Message = action + " job " + rest
+	}
+	refusal.Message = phrasesOnRights.Replace(refusal.Message)
+	return refusal
+}
