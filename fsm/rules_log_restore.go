@@ -314,6 +314,9 @@ func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 	shiftIfSet(&rec.PlacedNs, ns)
 	shiftIfSet(&rec.ChargedNs, ns)
 	shiftIfSet(&rec.SavedNs, ns)
+	if rec.Totals != nil {
+		shiftIfSet(&rec.Totals.BilledNs, ns)
+	}
 	if rec.Ledger != nil {
 		shiftTime(&rec.Ledger.BookedNs, ns)
 		shiftIfSet(&rec.Ledger.StopNs, ns)

@@ -452,7 +452,7 @@ func TestRun_Commands(t *testing.T) {
 	require.Equal(t, "Host node-a is draining. Stopping: eval, train.\n", out)
 	code, out, _ = muster(t, servers, "drain", "node-a", "--grace", "5m")
 	require.Equal(t, base.ExitDone, code)
-	require.Equal(t, "Host node-a is drained. Stopped: eval, train.\n", out)
+	require.Equal(t, "Host node-a is drained. Stopped: eval. Moved: train.\n", out, "the view has train as live")
 	require.Equal(t, int64(5*time.Minute), f.scheduled.GetProcTimeoutNs())
 
 	code, out, _ = muster(t, servers, "cluster", "rejoin", "n2")

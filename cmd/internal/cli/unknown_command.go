@@ -33,7 +33,7 @@ func missingSlurmCommand(cmd *cobra.Command) error {
 // synonyms maps the command names of other tools to the Muster command for the same purpose.
 var synonyms = map[string]string{
 	"snapshot": "state save", "backup": "state save", "doctor": "status", "kill": "cancel", "nodes": "hosts", "describe": "explain",
-	"init": "setup", "top": "ps",
+	"init": "setup", "top": "ps", "log": "logs",
 }
 
 // commandHint names the command that was probably meant, if cmd was given an unknown one.

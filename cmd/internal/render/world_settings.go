@@ -31,10 +31,11 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		add(spec.Priority != 0, "Priority", strconv.Itoa(int(spec.Priority)))
 	}
 	if r := spec.Resources; r != nil {
-		add(r.Gpus != nil, "GPUs per proc", strconv.Itoa(int(r.GetGpus()))+textIf(r.HasDefaultGpus, " (no host had any at its submission)"))
+		add(r.Gpus != nil || r.HasDefaultGpus, "GPUs per proc", strconv.Itoa(int(r.GetGpus()))+textIf(r.HasDefaultGpus, " (no host had any at its submission)"))
 		add(r.MilliCpus != 0 || r.HasDefaultCpus, "CPUs per proc", CPUsText(uint64(r.MilliCpus))+textIf(r.HasDefaultCpus, " (the team's default)"))
 		add(r.MemoryBytes != 0 || r.HasDefaultMemory, "Memory per proc", MemoryText(r.MemoryBytes)+textIf(r.HasDefaultMemory, " (the team's default)"))
 		add(r.AllMemory, "Memory per proc", "all of its host")
+		add(r.NodeRates != nil, "Rates per node", nodeRatesText(r.NodeRates))
 		add(r.MaxProcesses != 0, "Max processes", strconv.Itoa(int(r.MaxProcesses)))
 	}
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))
@@ -149,4 +150,21 @@ func receiverText(address string) string {
 		return "(hidden)"
 	}
 	return parsed.Scheme + "://" + parsed.Host + "/…"
+}
+
+// nodeRatesText describes how the CPUs and the memory of a batch job follow from its options.
+func nodeRatesText(r *musterv1.NodeRates) string {
+	var parts []string
+	add := func(isSet bool, format string, args ...any) {
+		if isSet {
+			parts = append(parts, fmt.Sprintf(format, args...))
+		}
+	}
+	add(r.GetLeastCpus() != 0, "at least %s", Plural(r.GetLeastCpus(), "CPU"))
+	add(r.GetCpusPerGpu() != 0, "%s per GPU", Plural(r.GetCpusPerGpu(), "CPU"))
+	add(r.GetMibPerGpu() != 0, "%d MiB per GPU", r.GetMibPerGpu())
+	add(r.GetMibPerCpu() != 0, "%d MiB per CPU", r.GetMibPerCpu())
+	add(r.GetTakesDefaultCpus(), "CPUs by the team's default")
+	add(r.GetTakesDefaultMemory(), "memory by the team's default")
+	return strings.Join(parts, ", ")
 }

@@ -124,7 +124,7 @@ func (s *scene) history() string {
 	r, err := s.viewClient().Cluster().History(Soon(s.t), &musterv1.HistoryRequest{World: "ours"})
 	require.NoError(s.t, err)
 	for _, g := range r.Generations {
-		g.World.TimeUsedNs, g.World.Account = 0, nil // it goes on running
+		g.World.TimeUsedNs, g.World.Account, g.World.Bill = 0, nil, nil // it goes on running
 	}
 	return fmt.Sprint(r.Generations)
 }
