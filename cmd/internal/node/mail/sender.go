@@ -19,6 +19,8 @@ import (
 // Each address has a queue of jobs for each owner, and the queues take turns, one message at a
 // time. A queue waits while its owner has used up the rate, and after a failure. Other queues go
 // on, so an address that the relay defers holds up no other, not even one of the same mail.
+// A relay may be slow to defer. So first tries go before retries, and a failure sends the other
+// addresses of its job behind those of other jobs.
 //
 // The rate is a token bucket. For example, with 60 an hour, an owner gets 60 messages at once, and
 // then one a minute. No mail is dropped for the rate, unless its job is forgotten meanwhile.
@@ -147,7 +149,12 @@ func (s *Sender) run(ctx context.Context) {
 		s.enqueueDue()
 		q, ready := s.nextQueue()
 		if q != nil && !ready.After(time.Now()) {
+			generation := q.jobs[0]
 			s.serve(ctx, q)
+			if q.isRetrying() {
+				s.enqueueDue() // the mail that has come up during the try
+				s.yieldTurns(generation)
+			}
 			continue
 		}
 		var later <-chan time.Time
@@ -223,11 +230,33 @@ func (s *Sender) nextQueue() (next *queue, ready time.Time) {
 	for _, q := range s.queues {
 		hasToken := s.refilled[q.owner].Add(s.timePerMessage() - time.Hour)
 		at := latest(now, q.retry, hasToken)
-		if next == nil || cmp.Or(at.Compare(ready), cmp.Compare(q.turn, next.turn)) < 0 {
+		if next == nil || cmp.Or(at.Compare(ready), compareTurns(q, next)) < 0 {
 			next, ready = q, at
 		}
 	}
 	return next, ready
+}
+
+// compareTurns orders queues that may both send.
+func compareTurns(a, b *queue) int {
+	switch {
+	case a.isRetrying() == b.isRetrying():
+		return cmp.Compare(a.turn, b.turn)
+	case a.isRetrying():
+		return 1
+	}
+	return -1
+}
+
+func (q *queue) isRetrying() bool { return q.pause > 0 }
+
+// yieldTurns moves the queues that would next send mail about a job behind all others.
+func (s *Sender) yieldTurns(generation uint64) {
+	for _, q := range slices.SortedFunc(maps.Values(s.queues), compareTurns) {
+		if q.jobs[0] == generation {
+			q.turn = s.nextTurn()
+		}
+	}
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

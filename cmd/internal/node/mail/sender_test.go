@@ -151,6 +151,29 @@ func TestSender_ADeferredAddressDelaysNoOther(t *testing.T) {
 	})
 }
 
+func TestSender_SlowDeferralsDelayOtherJobsByOneTry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const try = 6 * time.Second
+		o := newOffice(t)
+		o.SetLeading(false)
+		deliver := o.deliver
+		o.deliver = func(ctx context.Context, to string, m message) error {
+			if !strings.HasPrefix(to, "full") {
+				return deliver(ctx, to, m)
+			}
+			time.Sleep(try)
+			return errDeferred
+		}
+		o.SetLeading(true)
+		o.endJob("ann", "full1", "full2", "full3", "full4", "full5", "full6")
+		o.endJob("ann", "a")
+		require.Equal(t, "a", o.after(try), "during the first tries")
+		o.after(time.Minute)
+		o.endJob("bob", "b", "c")
+		require.Equal(t, "a b c", o.after(try), "during the retries")
+	})
+}
+
 func poolOfVersion6() *fsmtest.Pool {
 	p := fsmtest.NewPool(nil)
 	p.Machine = fsmtest.NewMachine()
