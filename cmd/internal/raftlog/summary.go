@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -142,7 +141,7 @@ func subject(c *musterv1.Command) (text string, ok bool) {
 	case *musterv1.Command_SetTeam:
 		text = name(b.SetTeam.Team)
 	case *musterv1.Command_ScheduleHost:
-		text = name(b.ScheduleHost.Host) + ": " + word(b.ScheduleHost.State, "STATE_")
+		text = scheduling(b.ScheduleHost)
 	case *musterv1.Command_RestoreChunk:
 		text = fmt.Sprint("chunk ", b.RestoreChunk.Seq)
 	case *musterv1.Command_Tick, *musterv1.Command_Start, *musterv1.Command_ReleaseAlarm,
@@ -219,6 +218,19 @@ func deadlines(due *musterv1.Due) string {
 	return join(kinds)
 }
 
+// scheduling returns, for example, "a; b: cordoned".
+func scheduling(q *musterv1.ScheduleHostRequest) string {
+	hosts := q.Hosts
+	if q.Host != "" {
+		hosts = append([]string{q.Host}, hosts...)
+	}
+	state := word(q.State, "STATE_")
+	if q.State == musterv1.Scheduling_STATE_UNSPECIFIED {
+		state = "open"
+	}
+	return list(hosts, name) + ": " + state
+}
+
 func place(p *musterv1.Place) string {
 	return fmt.Sprintf("%s, attempt %d", generation(p.Generation), p.Attempt)
 }
@@ -233,20 +245,21 @@ func proc(p *musterv1.ProcRef) string {
 	return fmt.Sprintf("%s[%d]", name(p.GetWorld()), p.GetRank())
 }
 
-// pasted matches a URL, a token or a cluster's secret.
-var pasted = regexp.MustCompile(`://|m[bgipt]1-[0-9a-v]{52}|muster-secret-`)
+var (
+	// nameCharacters matches the names of jobs, hosts, people and settings, and a caller's address.
+	nameCharacters = regexp.MustCompile(`^[\pL\p{Nd}._@+:%\[\]-]*$`)
+	// credential matches the beginning of a token or of a cluster's secret. A job that is named after
+	// its command has only that part.
+	credential = regexp.MustCompile(`m[bgipt]1-[0-9a-v]{16}|muster-secret-`)
+)
 
 // name returns a name that a caller has chosen. The log also has requests that were refused, so the
 // name may be any text, even a token that was pasted into the wrong place.
 func name(text string) string {
-	if pasted.MatchString(text) {
+	if !nameCharacters.MatchString(text) || credential.MatchString(text) {
 		return "(hidden)"
 	}
-	text = fmt.Sprintf("%.*s", fsm.MaxName, text)
-	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
-		return strconv.Quote(text)
-	}
-	return text
+	return fmt.Sprintf("%.*s", fsm.MaxName, text)
 }
 
 // chosenField returns the name of the field that is set in a oneof, and not its value.

@@ -36,7 +36,7 @@ func TestSummary_EachCommandHasOne(t *testing.T) {
 	require.False(t, ok, "this test would not notice a missing case")
 }
 
-// plant sets every field of a message. Each text has the name of its field, between angle brackets.
+// plant sets every field of a message. Each text has the name of its field, between square brackets.
 // variant selects the field of each oneof, the value of each enum, and that of all flags. The field
 // at the position omit stays empty, since a summary may show another field in its place.
 func plant(m protoreflect.Message, variant, omit, depth int) {
@@ -48,7 +48,7 @@ func plant(m protoreflect.Message, variant, omit, depth int) {
 		if isOtherChoice || i == omit {
 			continue
 		}
-		marker := "<" + strings.TrimPrefix(string(f.FullName()), "muster.v1.") + ">"
+		marker := "[" + strings.TrimPrefix(string(f.FullName()), "muster.v1.") + "]"
 		var value protoreflect.Value
 		switch {
 		case f.Message() != nil && depth == 0:
@@ -89,7 +89,7 @@ func TestSummary_ShowsOnlyAllowedFields(t *testing.T) {
 			plant(c.ProtoReflect().Mutable(field).Message(), variant, omit, depth)
 			plant(c.Caller.ProtoReflect(), variant, omit, depth)
 			s := summarize(c)
-			for _, marker := range regexp.MustCompile(`<([\w.]+)>`).FindAllStringSubmatch(s.Caller+s.Kind+s.Subject, -1) {
+			for _, marker := range regexp.MustCompile(`\[(\w+\.[\w.]+)\]`).FindAllStringSubmatch(s.Caller+s.Kind+s.Subject, -1) {
 				shown[marker[1]] = true
 			}
 		}
@@ -98,15 +98,20 @@ func TestSummary_ShowsOnlyAllowedFields(t *testing.T) {
 		WorldSpec.world StopRequest.worlds RestartRequest.world DeleteWorldRequest.world SetTimeLimitRequest.world
 		SetPriorityRequest.name JobSpec.job ChangeJobRequest.job ExecRecord.world Reseal.world
 		TermStart.node TermStart.server_id NodeRecord.name SettingChange.name SetTeamRequest.team ScheduleHostRequest.host
-		InviteRequest.name TakeRequest.machine RevokeRequest.name`), slices.Collect(maps.Keys(shown)),
+		ScheduleHostRequest.hosts InviteRequest.name TakeRequest.machine RevokeRequest.name`), slices.Collect(maps.Keys(shown)),
 		"add a field here only if it is a name, which cannot contain a secret")
 }
 
 func TestSummary_NamesStayText(t *testing.T) {
 	for given, want := range map[string]string{
 		"träin-1":                        "träin-1",
-		"a\x1b[2J\nb":                    `"a\x1b[2J\nb"`,
-		"a\u202eb\u009b":                 `"a\u202eb\u009b"`,
+		"a\x1b[2J\nb":                    "(hidden)",
+		"a\u202eb\u009b":                 "(hidden)",
+		"API_KEY=abc":                    "(hidden)",
+		"train.py --key abc":             "(hidden)",
+		"mt1-" + strings.Repeat("a", 20): "(hidden)",
+		"ann+gpu@example.org":            "ann+gpu@example.org",
+		"[::1]:7000":                     "[::1]:7000",
 		"https://hooks.example/T0/KEY":   "(hidden)",
 		"mt1-" + strings.Repeat("a", 72): "(hidden)",
 		"muster-secret-1-abc":            "(hidden)",
@@ -119,6 +124,15 @@ func TestSummary_NamesStayText(t *testing.T) {
 		assert.Equal(t, want, s.Caller)
 	}
 	require.Len(t, name(strings.Repeat("x", 5000)), fsm.MaxName)
+}
+
+func TestSummary_NamesHostsAndTheirState(t *testing.T) {
+	for want, q := range map[string]*musterv1.ScheduleHostRequest{
+		"a; b: cordoned": {Hosts: []string{"a", "b"}, State: musterv1.Scheduling_STATE_CORDONED},
+		"a: open":        {Host: "a"},
+	} {
+		assert.Equal(t, want, summarize(&musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: q}}).Subject)
+	}
 }
 
 func TestSummary_OnlyNewsMakeAReport(t *testing.T) {

@@ -45,7 +45,8 @@ administrators may read the log.
 Each row is one command, and commands that were committed together have the same index. The log
 records requests and not their outcomes, so a listed command may have been refused. Some commands
 identify a job only by its generation, or a host only by its number. The output never includes
-command lines, environment variables, tokens or URLs.
+command lines, environment variables, tokens or URLs. It does show names, including a job name that
+was derived from the job's command.
 
 With --follow, the command runs until you press Ctrl-C, or until --timeout expires if you specify
 it. It continues when the leader changes. With -o json, it prints each entry on one line.
