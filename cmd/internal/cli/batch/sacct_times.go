@@ -29,11 +29,15 @@ type accountPeriod struct {
 func newAccountPeriod(given slurm.Settings, q *jobQuery, now time.Time) (p accountPeriod, err error) {
 	p = accountPeriod{now: now, states: q.states}
 	startsNow := q.ids == nil && q.states != nil
+	yearOfEnd := thisYear
 	switch s, ok := given.Last("starttime"); {
 	case ok:
-		p.start, err = parseMoment(s.Value, now)
+		p.start, err = parseMoment(s.Value, now, latestYear)
 		if err != nil {
 			return p, s.Errorf("%w", err)
+		}
+		if inThisYear, err := parseMoment(s.Value, now, thisYear); err == nil && inThisYear.After(p.start) {
+			yearOfEnd = latestYear // the period has moved back
 		}
 	case startsNow:
 		p.start = now
@@ -42,7 +46,7 @@ func newAccountPeriod(given slurm.Settings, q *jobQuery, now time.Time) (p accou
 	}
 	switch s, ok := given.Last("endtime"); {
 	case ok:
-		p.end, err = parseMoment(s.Value, now)
+		p.end, err = parseMoment(s.Value, now, yearOfEnd)
 		if err != nil {
 			return p, s.Errorf("%w", err)
 		}
@@ -96,9 +100,19 @@ func midnightOf(t time.Time) time.Time {
 
 var errMoment = fmt.Errorf("%w; use YYYY-MM-DD[THH:MM[:SS]], MM/DD[/YY], HH:MM, today or now-2days", slurm.ErrTime)
 
+// A yearRule completes a date that has no year.
+type yearRule int
+
+const (
+	thisYear yearRule = iota
+	// latestYear is last year if the month is still to come, as for Slurm's sacct. It applies only to
+	// a period that would otherwise start in the future.
+	latestYear
+)
+
 // parseMoment reads a time in one of Slurm's forms. Most have a day, a time of day, or both, in
 // either order. Like Slurm, it accepts "T", "-" or spaces between them.
-func parseMoment(text string, now time.Time) (time.Time, error) {
+func parseMoment(text string, now time.Time, rule yearRule) (time.Time, error) {
 	text = strings.ToUpper(strings.TrimSpace(text))
 	if digits, ok := strings.CutPrefix(text, "UTS"); ok {
 		seconds, err := strconv.ParseUint(digits, 10, 32)
@@ -111,7 +125,7 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 		return t, nil
 	}
 	dayText, clockText := splitMoment(text)
-	day, isDay := parseDay(cmp.Or(dayText, "TODAY"), now)
+	day, isDay := parseDay(cmp.Or(dayText, "TODAY"), now, rule)
 	clock, isClock := parseTimeOfDay(cmp.Or(clockText, "MIDNIGHT"))
 	if text == "" || !isDay || !isClock {
 		return time.Time{}, errMoment
@@ -154,9 +168,8 @@ func parseTimeOfDay(text string) (_ time.Time, ok bool) {
 	return parseAny(text, "15:04", "15:04:05", "3:04PM", "3:04:05PM")
 }
 
-// parseDay returns a time of which only the date counts. As for Slurm's sacct, a date without a
-// year is in the last year if its month is still to come.
-func parseDay(text string, now time.Time) (_ time.Time, ok bool) {
+// parseDay returns a time of which only the date counts.
+func parseDay(text string, now time.Time, rule yearRule) (_ time.Time, ok bool) {
 	switch text {
 	case "TODAY":
 		return now, true
@@ -168,7 +181,8 @@ func parseDay(text string, now time.Time) (_ time.Time, ok bool) {
 	}
 	day, ok := parseAny(text, "1/2", "1.2", "0102")
 	year := now.Year()
-	if day.Month() > now.Month() {
+	existedLastYear := day.AddDate(year-1, 0, 0).Day() == day.Day()
+	if rule == latestYear && day.Month() > now.Month() && existedLastYear {
 		year--
 	}
 	dated := day.AddDate(year, 0, 0) // time.Parse has chosen the year 0, which has a 29 February
