@@ -242,7 +242,7 @@ func (s *State) setFirstCause(w *world, cause *musterv1.Cause) {
 func endTrouble(rec *musterv1.WorldRecord, previous *musterv1.Condition) {
 	cause := rec.FirstCause
 	rec.FirstCause = nil
-	if cause == nil && previous.WasLive { // a world that was not Live before was only starting
+	if cause == nil && hasStarted(previous) { // otherwise the world was only starting
 		cause = &musterv1.Cause{Text: previous.Reason, AtNs: previous.SinceNs, AtUnixMs: previous.SinceUnixMs}
 	}
 	addEarlierCause(rec, cause)

@@ -176,7 +176,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 // Roles that wait until others are live.
 
 // noteRoleProgress stores the address of a role. It also marks the role as live when each of its
-// replicas is Live or has an outcome.
+// replicas counts as Live or has an outcome.
 func (s *State) noteRoleProgress(r *role) {
 	if position, w, ok := r.worlds.Min(); ok {
 		s.noteRoleAddress(r, position, w.rec)
@@ -186,7 +186,7 @@ func (s *State) noteRoleProgress(r *role) {
 	}
 	ready := r.tally.all()
 	r.worlds.Scan(func(_ uint32, w *world) (more bool) {
-		if w.rec.Condition.Status != musterv1.Status_STATUS_LIVE {
+		if !w.countsAsLive() {
 			return false
 		}
 		ready++
@@ -246,7 +246,7 @@ func (r *role) isLiveNow() bool {
 		return false
 	}
 	_, first, hasWorld := r.worlds.Min()
-	return !hasWorld || first.rec.Condition.Status == musterv1.Status_STATUS_LIVE
+	return !hasWorld || first.countsAsLive()
 }
 
 // awaitRoles delays an attempt of w while a role that it awaits is restarting. Otherwise w would

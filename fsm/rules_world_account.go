@@ -105,7 +105,7 @@ func (w *world) activity() musterv1.Ledger_Activity {
 		return activityRestarting
 	case len(w.vacant) > 0 || w.places.Len() == 0:
 		return activityWaiting
-	case wasRunning || w.rec.Condition.WasLive:
+	case wasRunning || hasStarted(w.rec.Condition):
 		return activityRunning
 	}
 	return activityStarting

@@ -24,7 +24,7 @@ func (s *State) mayAwaitMaster(w *world) bool {
 	if !s.follows(movedPlacesAwaitMaster) || w.rec.Spec.GetExec().GetMasterPort() == 0 {
 		return false
 	}
-	return !hasImage(w.rec.Spec) && !w.rec.Condition.WasLive
+	return !hasImage(w.rec.Spec) && !hasStarted(w.rec.Condition)
 }
 
 // awaitsMaster reports whether the places of w that have no orders must wait.

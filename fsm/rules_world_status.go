@@ -210,6 +210,15 @@ func hasStarted(c *musterv1.Condition) bool {
 	return c.WasLive || c.Detail.GetCode() == musterv1.Detail_CODE_ALL_STARTED
 }
 
+// countsAsLive reports whether the job of w, and the roles that wait for w, treat it as Live. That
+// includes a world which runs on after a failure in its start. Had the failure come a moment later,
+// the world would have been Live.
+func (w *world) countsAsLive() bool {
+	c := w.rec.Condition
+	runsOn := c.Detail.GetCode() == musterv1.Detail_CODE_ALL_STARTED && w.rec.Stop == 0
+	return c.Status == musterv1.Status_STATUS_LIVE || runsOn
+}
+
 // endUnhealthyStart ends the start of w if w is Unhealthy, but lacks no rank. That is stored, so
 // that the start timeout does not return when a failed rank is restarted on request.
 func (s *State) endUnhealthyStart(w *world) {
@@ -406,6 +415,7 @@ func (s *State) startTimeoutIncludesWait(rec *musterv1.WorldRecord) bool {
 func (s *State) evictUnstarted(w *world) {
 	s.endUnhealthyStart(w) // Its last rank may have started under older rules.
 	if hasStarted(w.rec.Condition) {
+		s.touch(w) // Its job and its account follow.
 		return
 	}
 	n, _ := wantedSize(w.rec.Spec)

@@ -67,7 +67,7 @@ func (s *State) explainImageWait(r *musterv1.ExplainResponse, w *world) {
 func explainRegistry(r *musterv1.ExplainResponse, rec *musterv1.WorldRecord) {
 	const excuse = "the registry of its image has failed, which is not the fault of the program or the host"
 	cause := rec.FirstCause
-	if n := len(rec.EarlierCauses); cause == nil && n > 0 && !rec.Condition.WasLive {
+	if n := len(rec.EarlierCauses); cause == nil && n > 0 && !hasStarted(rec.Condition) {
 		cause = rec.EarlierCauses[n-1]
 	}
 	switch {

@@ -85,6 +85,7 @@ var formEffects = []formEffect{{
 	meanwhile: func(c *Cluster, job string) {
 		c.shows("its eviction timeout is off", "explain", job)
 		require.NotContains(c.t, c.succeeds("explain", job), "it is evicted")
+		require.NotRegexp(c.t, job+` .*Pending`, c.succeeds("jobs"))
 		c.succeeds("world", "update", job, "--time", "1s")
 	},
 	code: 124, shows: "time limit", lacks: "--eviction",
