@@ -26,6 +26,8 @@ func TestRestartEvents_SayTheirScopeAndCause(t *testing.T) {
 		{jobKinds["plain"], "drain", restart{job, musterv1.Cause_FAULT_HOST}},
 		{jobKinds["batch"], "preemption", restart{job, musterv1.Cause_FAULT_PREEMPTION}},
 		{jobKinds["roles"], "crash", restart{job, program}},
+		{[]string{"upsert j shape=2 exec as=ann" + oneGPU}, "restart j 0 1 as=ann", restart{job, musterv1.Cause_FAULT_REQUEST}},
+		{[]string{"upsert j shape=2 exec as=ann" + oneGPU}, "restart j 1 as=ann", restart{ranks, musterv1.Cause_FAULT_REQUEST}},
 		{jobKinds["array"], "crash", restart{world, program}},
 		{[]string{"upsert j shape=2 exec restart=failed max=1 as=ann" + oneGPU}, "crash", restart{ranks, program}},
 		{[]string{"upsert j exec shape=1 requeue=1 as=ann" + oneGPU}, "time limit", restart{job, musterv1.Cause_FAULT_TIME_LIMIT}},
@@ -34,7 +36,11 @@ func TestRestartEvents_SayTheirScopeAndCause(t *testing.T) {
 		r.submitWith(c.submit, "")
 		r.world = r.worldOnFirstGPU()
 		before := r.State.Number()
-		troubles[c.trouble](r)
+		if cause, isNamed := troubles[c.trouble]; isNamed {
+			cause(r)
+		} else {
+			r.do(c.trouble)
+		}
 		r.pass(5 * time.Second)
 		r.pass(time.Minute)
 		var got []restart

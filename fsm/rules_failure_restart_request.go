@@ -194,7 +194,11 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 	}
 	s.vacateLostHosts(w)
 	s.takeBackUnsuitable(w.places.Values())
-	s.emitRestarted(w, ranks, s.describeRestart(scopeRanks, musterv1.Cause_FAULT_REQUEST), "by an operator")
+	restart := s.describeEpisode(w, endedEpisode{
+		cause:   &musterv1.Cause{Fault: musterv1.Cause_FAULT_REQUEST, Number: s.Number()},
+		isWhole: len(ranks) == int(Size(w.rec.Spec)),
+	})
+	s.emitRestarted(w, ranks, restart, "by an operator")
 	s.scheduleSpawns(w)
 	s.noteUnhealthyReason(w, fmt.Sprintf("%s: restarted", printRanks(ranks)))
 	s.settle()
