@@ -19,9 +19,16 @@ import (
 //
 // For example, with 8 CPUs per GPU and 4 GiB per CPU, a rank with 2 GPUs gets 16 CPUs and 64 GiB.
 //
-// A rank that names no GPUs may get one with its slot, so it counts as having one. The exception is
-// a pool whose suitable hosts bring no GPUs, and can hold the world. There the rank counts as
-// having none, and gets none on a host that joins later. So no GPU comes with the wrong defaults.
+// A rank that names no GPUs may get one with its slot. The first matching row decides how it
+// counts. Lost, closed and busy hosts count like any other:
+//
+//	a suitable host brings GPUs        one GPU
+//	another host is suitable           none
+//	there are hosts, but without GPUs  none
+//	no host is suitable yet            one GPU, until a suitable host without GPUs comes first
+//
+// A rank that counts as having none gets none on a host that joins later. So no GPU comes with the
+// wrong defaults.
 //
 // The values are written into the spec at the submission, with a mark. So a changed default affects
 // only later jobs, a repeated request still matches, and `again` gets the defaults of its own time.
@@ -85,19 +92,25 @@ func WithDefaultsInPool(spec *musterv1.WorldSpec, limits *musterv1.TeamLimits, t
 	withoutGPU = withResources(spec, r)
 
 	asks := DemandOf(&musterv1.WorldRecord{Spec: withoutGPU, Team: team})
-	hostsWithGPUs, ranksOnOthers := 0, 0
+	var all, withGPUs, suitable, suitableWithGPUs int
 	for h, count := range hosts {
-		_, suits := asks.Suits(&musterv1.HostRecord{Team: h.Team, Spec: h.Spec}, h.Labels)
-		switch {
-		case !suits || len(h.Spec.Worlds) > 0:
-		case hasSlotGPUs(h.Spec):
-			hostsWithGPUs += count
-		default:
-			ranksOnOthers += count * RoomOf(h.Spec).Fit(asks.Each)
+		if len(h.Spec.Worlds) > 0 {
+			continue
+		}
+		all += count
+		if hasSlotGPUs(h.Spec) {
+			withGPUs += count
+		}
+		if _, suits := asks.Suits(&musterv1.HostRecord{Team: h.Team, Spec: h.Spec}, h.Labels); !suits {
+			continue
+		}
+		suitable += count
+		if hasSlotGPUs(h.Spec) {
+			suitableWithGPUs += count
 		}
 	}
-	leastRanks := cmp.Or(spec.Elastic.GetMinProcs(), Size(spec), 1)
-	if hostsWithGPUs == 0 && ranksOnOthers >= int(leastRanks) {
+	isCPUPool := all > 0 && withGPUs == 0
+	if isCPUPool || (suitable > 0 && suitableWithGPUs == 0) {
 		return withoutGPU
 	}
 	return withGPU
@@ -244,8 +257,7 @@ func (s *State) withResourcesOfTeam(w *world, team string, u *musterv1.UpsertWor
 // giveRolesDefaults gives each role in spec, which the caller owns, the present defaults of a team.
 // A spec that they would make too large keeps what it has.
 func (s *State) giveRolesDefaults(spec *musterv1.JobSpec, team string) {
-	const maxBytesPerRole = 32
-	if proto.Size(spec)+len(spec.Roles)*maxBytesPerRole > maxJobSpec {
+	if !hasRoomForDefaults(spec) {
 		return
 	}
 	for _, role := range spec.Roles {
@@ -253,4 +265,50 @@ func (s *State) giveRolesDefaults(spec *musterv1.JobSpec, team string) {
 			role.World = s.withDefaultResources(role.World, team)
 		}
 	}
+}
+
+func hasRoomForDefaults(spec *musterv1.JobSpec) bool {
+	const maxBytesPerRole = 32
+	return proto.Size(spec)+len(spec.Roles)*maxBytesPerRole <= maxJobSpec
+}
+
+// reviewDefaultsFor gives the defaults for ranks without GPUs to the jobs that have waited for a
+// first suitable host, if h is that host and brings no GPUs. They may never fit it otherwise.
+func (s *State) reviewDefaultsFor(h *host) {
+	if !s.follows(defaultsSuitEveryKind) || h.isReserved() || hasSlotGPUs(h.rec.Spec) {
+		return
+	}
+	for _, w := range s.pool.waiting.Items() {
+		if r := s.defaultsWithoutGPUs(w.rec.Spec, w.rec.Team, h); r != nil && w.places.Len() == 0 {
+			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Resources, rec.SlotGpus = r, false })
+			s.touch(w)
+		}
+	}
+	for _, j := range s.jobs.byName.Values() {
+		if j.hasEnded() {
+			continue
+		}
+		for i, role := range j.rec.Spec.Roles {
+			r := s.defaultsWithoutGPUs(role.World, j.rec.Team, h)
+			if r != nil && hasRoomForDefaults(j.rec.Spec) {
+				s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Spec.Roles[i].World.Resources = r })
+			}
+		}
+	}
+}
+
+// defaultsWithoutGPUs returns new resources for a spec that has the defaults for the GPU of a slot,
+// if h suits it and no suitable host brings GPUs. Otherwise it returns nil.
+func (s *State) defaultsWithoutGPUs(spec *musterv1.WorldSpec, team string, h *host) *musterv1.Resources {
+	if !hasDefaults(spec.GetResources()) || namesGPUs(spec) || !takesDefaultResources(spec) {
+		return nil
+	}
+	asks := DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
+	if _, suits := asks.suits(h); !suits {
+		return nil
+	}
+	if r := s.withDefaultResources(spec, team).Resources; r.GetHasDefaultGpus() {
+		return r
+	}
+	return nil
 }

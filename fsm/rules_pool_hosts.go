@@ -288,6 +288,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.keepWaitsFromNewAgent(admitted)
 	}
 	s.reviewWaitsOn(admitted)
+	s.reviewDefaultsFor(admitted)
 	if wasAwaitingGPUs { // This agent may send no report.
 		s.settleProvisionalPlaces(admitted)
 		s.scheduleSpawnsOfHost(admitted)
