@@ -15,7 +15,8 @@ import (
 //
 // `again` gives a batch job the defaults of today, like any other job. It replaces the rates that
 // are defaults, and computes the CPUs and the memory of a node from them. The number of nodes
-// stays. A job of an older sbatch has no rates, and keeps its resources.
+// stays, so a job keeps its rates if too few hosts could hold the larger nodes. A job of an older
+// sbatch has no rates, and keeps its resources.
 //
 // For example, a node with 2 GPUs has got 32 GiB from a default of 16 GiB per GPU. After that
 // default is raised to 24 GiB, the job runs again with 48 GiB on each node.
@@ -33,6 +34,7 @@ func (s *State) renewNodeRates(spec *musterv1.WorldSpec, labels []*musterv1.Labe
 	if proto.Equal(rates, r.NodeRates) {
 		return labels
 	}
+	old := proto.CloneOf(r)
 	r.NodeRates = rates
 	gpus := uint64(r.GetGpus())
 	if rates.TakesDefaultCpus {
@@ -46,12 +48,42 @@ func (s *State) renewNodeRates(spec *musterv1.WorldSpec, labels []*musterv1.Labe
 		r.MemoryBytes = min(mebibytes, MaxMemory/mebibyte) * mebibyte
 		r.HasDefaultMemory = rates.TakesDefaultMemory && mebibytes != 0
 	}
+	hasGrown := r.MilliCpus > old.MilliCpus || r.MemoryBytes > old.MemoryBytes
+	if hasGrown && !s.hasHostsForNodes(spec, team) {
+		spec.Resources = old
+		return labels
+	}
 
 	labels = slices.Clone(labels)
 	if i := slices.IndexFunc(labels, func(l *musterv1.Label) bool { return l.Key == cpusLabel }); i >= 0 {
 		labels[i] = &musterv1.Label{Key: cpusLabel, Value: strconv.FormatUint(cpus*uint64(Size(spec)), 10)}
 	}
 	return labels
+}
+
+// hasHostsForNodes reports whether the pool could hold a batch job if all hosts were open and idle.
+func (s *State) hasHostsForNodes(spec *musterv1.WorldSpec, team string) bool {
+	rec := &musterv1.WorldRecord{Spec: spec, Team: team}
+	asks := DemandOf(rec)
+	isLargeEnough := func(host *musterv1.HostSpec) bool { return RoomOf(host).Covers(asks.Each) }
+	for _, name := range RequiredHosts(rec) {
+		if h := s.pool.byName[name]; h != nil && !isLargeEnough(h.rec.Spec) {
+			return false
+		}
+	}
+	hostsByDomain := map[string]int{}
+	for h, count := range s.hostsAllowedBy(spec, team) {
+		domain, suits := asks.Suits(&musterv1.HostRecord{Team: h.Team, Spec: h.Spec}, h.Labels)
+		if suits && len(h.Spec.Worlds) == 0 && isLargeEnough(h.Spec) {
+			hostsByDomain[domain] += count
+		}
+	}
+	for _, hosts := range unsorted(nil, hostsByDomain) {
+		if hosts >= int(Size(spec)) {
+			return true
+		}
+	}
+	return false
 }
 
 // withDefaultRates returns a copy of some rates with the defaults in limits, which may be nil. As
