@@ -48,12 +48,14 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 	}
 	lengthNs := lengthOfNew(spec, limits, status.GetState().GetSettings())
 	demand := demandOfBatch(spec, caller.GetGrant())
+	// Nobody knows when a dependent job starts, or the last task of an array.
+	mayStartLate := s.given.Has("dependency") || s.given.Has("array")
 	var pool []slurm.Host
 	runsSteps := false
 	for _, h := range hosts.Hosts {
 		if isReserved := len(h.GetSpec().GetWorlds()) > 0; !isReserved {
 			host := hostOfPool(h, &demand, lengthNs)
-			if host.WillClose && s.given.Has("dependency") { // nobody knows when the job can start
+			if host.WillClose && mayStartLate {
 				host.Free = slurm.Share{}
 			}
 			pool = append(pool, host)

@@ -45,6 +45,8 @@ func TestSizing_BatchJobsAvoidADrainThatTheyWouldMiss(t *testing.T) {
 	ann.sbatch("-n 16 --time 3-0 -o long", "#!/bin/sh\n"+report)
 	ann.awaitText("short", "1 first")
 	ann.awaitText("long", "2 second")
+	ann.sbatch("-n 16 --time 1-0 --array 0-2%1 -o task%a", "#!/bin/sh\n"+report)
+	ann.awaitText("task2", "2 second")
 }
 
 func TestSizing_NoPreemptionThatADrainMakesUseless(t *testing.T) {
@@ -104,4 +106,31 @@ func TestSizing_DefaultsSuitEveryKindOfJob(t *testing.T) {
 	for name, want := range map[string]string{"plain": "6|400M", "named": "6|60M"} {
 		require.Equal(t, want, ann.sh("sacct -nPX -o ReqCPUS,ReqMem --name "+name+" | tail -n 1"))
 	}
+
+	p.must("team", "set", "vision", "--default-cpus-per-gpu", "9") // no host has 18
+	ann.sh("rm plain; muster again " + plain)
+	ann.awaitText("plain", "6 3 200 .")
+}
+
+func TestSizing_JobsWithoutGPUsRunOnHostsThatJoinLater(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	p := newBatchPool(t, 0)
+	ann := p.member(t)
+	p.must("team", "set", "vision", "--default-cpus-per-gpu", "7", "--default-memory-per-gpu", "56G", "--default-memory-per-cpu", "50M")
+	join := func(name string, flags ...string) {
+		agent, _ := startHost(t, p.Cluster, name, append(flags, "--cpus", "4", "--memory", "1G", "--cgroups", "off")...)
+		p.joined(agent)
+	}
+	ann.sh("muster submit --name early -- true")
+	ann.sh("muster submit --name sweep --array 0-2%1 -- true")
+	ann.sh("muster submit --name next --after early -- true")
+	join("small", "--slots", "2")
+	ann.sh("muster submit --name wide --procs 4 -- true")
+	ann.sh("muster submit --name labeled --on kind=cpu -- true")
+	join("large", "--slots", "4", "--label", "kind=cpu")
+	for _, job := range []string{"early", "sweep", "next", "wide", "labeled"} {
+		ann.sh("muster wait " + job)
+	}
+	ann.shows(`Memory per proc: +50`, "world", "get", "early")
 }
