@@ -87,7 +87,7 @@ func hostState(h *musterv1.HostView) string {
 	switch {
 	case h.GetScheduling().GetBackfill():
 		states = append(states, "backfill, drain in "+ageText(h.GetDrainInNs()))
-	case drains && len(h.GetPlaces()) == 0:
+	case drains && !RunsJobs(h):
 		states = append(states, "drained")
 	case isDrainPlanned:
 		states = append(states, "cordoned, drain in "+ageText(h.GetDrainInNs()))
@@ -101,6 +101,13 @@ func hostState(h *musterv1.HostView) string {
 		return "alive"
 	}
 	return strings.Join(states, ", ")
+}
+
+// RunsJobs reports whether a host has any job. Its places list only those that the caller may see,
+// but its used slots count all, and also the processes that have survived their jobs.
+func RunsJobs(h *musterv1.HostView) bool {
+	used := int(h.GetUsedSlots() + h.GetUsedAllowance())
+	return len(h.GetPlaces()) > 0 || used > len(h.GetSurvivors())
 }
 
 // hostReason returns why a host has expired, or else its troubles, separated by "; ". The calls of

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -289,7 +290,7 @@ func waitDrained(ctx context.Context, cluster *client.Cluster, host string, oper
 		if err != nil {
 			return err
 		}
-		if len(answer.GetHosts()) == 0 || len(answer.Hosts[0].GetPlaces()) == 0 {
+		if len(answer.GetHosts()) == 0 || !render.RunsJobs(answer.Hosts[0]) {
 			if !hadRanks {
 				return nil
 			}
@@ -298,7 +299,8 @@ func waitDrained(ctx context.Context, cluster *client.Cluster, host string, oper
 		hadRanks = true
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("host %s still runs %s: %w", host, render.HostWorlds(answer.Hosts[0]), context.Cause(ctx))
+			worlds := cmp.Or(render.HostWorlds(answer.Hosts[0]), "jobs of other teams")
+			return fmt.Errorf("host %s still runs %s: %w", host, worlds, context.Cause(ctx))
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

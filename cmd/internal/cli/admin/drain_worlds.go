@@ -18,19 +18,69 @@ import (
 // free hosts passes through the queue too, but only for a moment.
 const moveWait = 2 * time.Second
 
+// readPatience is how long the drain command waits for a view of worlds or jobs.
+const readPatience = 5 * time.Second
+
 // describeDrainingWorlds describes the worlds of a drain that has just begun. It is not known yet
 // whether those with a restart policy will find other hosts.
 func describeDrainingWorlds(ctx context.Context, cluster *client.Cluster, names []string) string {
 	worlds := readLatestWorlds(ctx, cluster, names)
+	restarting := restartingJobs(ctx, cluster, worlds)
 	var stopping, requeuing []string
 	for _, name := range names {
-		if worlds[name].GetSpec().GetRestart() != nil {
+		if w := worlds[name]; w.GetSpec().GetRestart() != nil || restarting[w.GetReplica().GetJob()] {
 			requeuing = append(requeuing, name)
 		} else {
 			stopping = append(stopping, name)
 		}
 	}
 	return listSentence("Stopping", stopping) + listSentence("Requeuing", requeuing)
+}
+
+// restartingJobs reports for the jobs of some worlds whether they restart as a whole when these
+// worlds leave their host.
+func restartingJobs(ctx context.Context, cluster *client.Cluster, worlds map[string]*musterv1.WorldView) map[string]bool {
+	leavers := map[string][]*musterv1.WorldView{} // by job
+	for _, w := range worlds {
+		if w.Replica != nil && !w.Replica.IsTask && w.Spec.GetRestart() == nil {
+			leavers[w.Replica.Job] = append(leavers[w.Replica.Job], w)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, readPatience)
+	defer cancel()
+	restarting := map[string]bool{}
+	for job, worlds := range leavers {
+		answer, _ := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: job})
+		for _, view := range answer.GetJobs() {
+			restarting[job] = restartsWithout(view, worlds)
+		}
+	}
+	return restarting
+}
+
+// restartsWithout reports whether a job restarts after the loss of some worlds. It does if some of
+// its roles are left with too few replicas, and all of those ask for a restart.
+func restartsWithout(job *musterv1.JobView, leavers []*musterv1.WorldView) (restarts bool) {
+	for i, spec := range job.Spec.GetRoles()[:min(len(job.Spec.GetRoles()), len(job.Roles))] {
+		role := job.Roles[i]
+		lost := role.Failed + role.Stopped
+		for _, w := range leavers {
+			status := w.Condition.GetStatus()
+			isCounted := status == musterv1.Status_STATUS_FAILED || status == musterv1.Status_STATUS_STOPPED
+			if w.Replica.Role == role.Name && !isCounted {
+				lost++
+			}
+		}
+		hasEnough := lost == 0 || (spec.MinReplicas != nil && role.Replicas >= *spec.MinReplicas+lost)
+		if hasEnough {
+			continue
+		}
+		if spec.JobRestarts == 0 && spec.JobRestart == nil {
+			return false
+		}
+		restarts = true
+	}
+	return restarts
 }
 
 // describeDrainedWorlds describes the worlds that have left a drained host. Until a deadline, it
@@ -66,7 +116,7 @@ func readLatestWorlds(ctx context.Context, cluster *client.Cluster, names []stri
 	if len(names) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, readPatience)
 	defer cancel()
 	view, _ := cluster.View(ctx, &musterv1.ViewRequest{Worlds: names, OmitProcs: true, IncludeEnded: true})
 	latest := map[string]*musterv1.WorldView{}

@@ -1,6 +1,8 @@
 package process
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,6 +45,10 @@ func TestPlannedDrain_NamesTheJobsThatItEnds(t *testing.T) {
 	c.must("cordon", "a")
 	c.shows(`^ReqNodeNotAvail\n$`, "squeue", "-h", "-j", waiting, "-o", "%r")
 	require.NotContains(t, c.must("jobs"), "drain planned")
+
+	c.must("drain", "a", "--by", "4h")
+	stranger := (&peoplePool{Cluster: c}).add(t, "eve", "--role", "operator", "--team", "speech")
+	require.Regexp(t, `(?m)^a +cordoned, drain in `, stranger.must(t, "hosts"))
 }
 
 func TestDrain_SaysMovedOnlyForAJobThatRunsElsewhere(t *testing.T) {
@@ -61,4 +67,20 @@ func TestDrain_SaysMovedOnlyForAJobThatRunsElsewhere(t *testing.T) {
 	// On a busy machine, the command may end before small has got its host.
 	require.Regexp(t, `^Host a is drained\. (Moved: small\. Requeued: wide|Requeued: small, wide)\.$`, c.must("drain", "a"))
 	c.wait(t, 0, "small", "live")
+}
+
+func TestDrain_SaysRequeuingForARoleThatRestartsItsJob(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	c := New(t, longLease...)
+	a, _ := startHost(t, c, "a", "--slots", "2")
+	c.joined(a)
+	for name, policy := range map[string]string{"again": ", on-failure: restart-job", "once": ""} {
+		file := filepath.Join(t.TempDir(), "job.yaml")
+		text := "name: " + name + "\nroles:\n  w: {command: 'exec sleep 600'" + policy + "}\n"
+		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+		c.must("submit", "-f", file)
+	}
+	c.shows(`^(RUNNING\n){2}$`, "squeue", "-h", "-o", "%T")
+	require.Equal(t, "Host a is draining. Stopping: once-w-0. Requeuing: again-w-0.", c.must("drain", "a", "--no-wait"))
 }
