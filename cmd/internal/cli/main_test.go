@@ -126,7 +126,7 @@ func (f *fake) Hosts(_ context.Context, req *musterv1.HostsRequest) (*musterv1.H
 		return len(req.GetHosts()) > 0 && !slices.Contains(req.GetHosts(), h.GetName())
 	})
 	if f.scheduled.GetState() == musterv1.Scheduling_STATE_DRAINING && f.drains.Add(1) > 2 {
-		answer.Hosts[0].Places = nil
+		answer.Hosts[0].Places, answer.Hosts[0].UsedSlots = nil, 0
 	}
 	return answer, nil
 }
