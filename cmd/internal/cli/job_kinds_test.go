@@ -211,7 +211,7 @@ var commandRows = []commandRow{
 	{"world update $arg --env A=1", sharedJob, []cell{
 		{updatable, 0, `^World $world has a new program`},
 		keepsScript,
-		{"roles", 0, `^World $world has a new program.*World $job-b-0 has`},
+		{"roles", 0, `^muster: warning: only the current worlds .*World $world has a new program.*World $job-b-0 has`},
 		{"array", 1, `1 later world would still start as submitted.*` + listsWorlds.pattern},
 		awaitsTurn,
 	}},

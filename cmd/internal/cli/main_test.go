@@ -484,6 +484,7 @@ func TestExamples_AreValid(t *testing.T) {
 	require.NoError(t, os.WriteFile("train.sif", []byte("image"), 0o600))
 	for _, example := range examples(newRoot(&base.Globals{})) {
 		example, _, _ = strings.Cut(strings.Replace(example, " >> ", " > ", 1), " > ")
+		example, _, _ = strings.Cut(example, " | grep ")
 		args := splitQuoted(example)
 		args = args[slices.Index(args, "muster")+1:] // a launcher such as srun may come first
 		end := slices.Index(args, "--")              // the rest belongs to a program
@@ -498,7 +499,7 @@ func TestExamples_AreValid(t *testing.T) {
 		const onlyParsed = "bench dev server host run submit shell logs exec job address mpirun keep health access login logout whoami ui secret " +
 			"batch-node debug setup"
 		if slices.Contains(strings.Fields(onlyParsed), args[0]) ||
-			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
+			args[0] == "cluster" && slices.Contains([]string{"log", "secure", "remove", "replace", "upgrade-check"}, args[1]) ||
 			slices.Contains(args, "--mine") || args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {
 			cmd, rest, err := newRoot(&base.Globals{}).Find(args)
 			require.NoError(t, err)
