@@ -28,7 +28,7 @@ import (
 //	no host is suitable yet            one GPU, until a suitable host without GPUs comes first
 //
 // A rank that counts as having none gets none on a host that joins later. So no GPU comes with the
-// wrong defaults.
+// wrong defaults. In the last row, the spec keeps both kinds of defaults from its submission.
 //
 // The values are written into the spec at the submission, with a mark. So a changed default affects
 // only later jobs, a repeated request still matches, and `again` gets the defaults of its own time.
@@ -110,10 +110,23 @@ func WithDefaultsInPool(spec *musterv1.WorldSpec, limits *musterv1.TeamLimits, t
 		}
 	}
 	isCPUPool := all > 0 && withGPUs == 0
-	if isCPUPool || (suitable > 0 && suitableWithGPUs == 0) {
+	switch {
+	case suitableWithGPUs > 0:
+		return withGPU
+	case suitable > 0 || isCPUPool:
 		return withoutGPU
 	}
-	return withGPU
+	undecided := &musterv1.Resources{DefaultMemoryWithoutGpus: new(defaultMemoryOf(withoutGPU.Resources))}
+	proto.Merge(undecided, withGPU.Resources)
+	return withResources(spec, undecided)
+}
+
+// defaultMemoryOf returns the memory of r if it is a default, and otherwise 0.
+func defaultMemoryOf(r *musterv1.Resources) uint64 {
+	if !r.HasDefaultMemory {
+		return 0
+	}
+	return r.MemoryBytes
 }
 
 // BringsSlotGPU reports whether a host suits a spec of a team, and has one GPU for each slot.
@@ -141,12 +154,16 @@ func namedResources(spec *musterv1.WorldSpec) *musterv1.Resources {
 	if r.HasDefaultGpus {
 		r.Gpus, r.HasDefaultGpus = nil, false
 	}
+	r.DefaultMemoryWithoutGpus = nil
 	return r
 }
 
 func hasDefaults(r *musterv1.Resources) bool {
-	return r.GetHasDefaultCpus() || r.GetHasDefaultMemory() || r.GetHasDefaultGpus()
+	return r.GetHasDefaultCpus() || r.GetHasDefaultMemory() || r.GetHasDefaultGpus() || isUndecided(r)
 }
+
+// isUndecided reports whether r has both kinds of defaults, and waits for a first suitable host.
+func isUndecided(r *musterv1.Resources) bool { return r != nil && r.DefaultMemoryWithoutGpus != nil }
 
 // withResources returns a spec with the resources r, which differ from its own only in defaults.
 func withResources(spec *musterv1.WorldSpec, r *musterv1.Resources) *musterv1.WorldSpec {
@@ -200,8 +217,8 @@ func (s *State) hostsAllowedBy(spec *musterv1.WorldSpec, team string) iter.Seq2[
 	}
 }
 
-// slotBringsGPU decides under the rules before defaultsSuitEveryKind whether a rank counts as
-// having a GPU.
+// slotBringsGPU reports whether a suitable host brings GPUs. Before defaultsSuitEveryKind, that
+// alone decides whether a rank counts as having one.
 func (s *State) slotBringsGPU(spec *musterv1.WorldSpec, team string) bool {
 	if !takesGPUsOfSlots(spec) || s.core.Settings.GetUnrequestedDevices() != DevicesBySlot {
 		return false
@@ -236,6 +253,9 @@ func (s *State) withDefaultsOf(stored, spec *musterv1.WorldSpec) *musterv1.World
 	if r.Gpus == nil && got.GetHasDefaultGpus() {
 		r.Gpus, r.HasDefaultGpus = new(uint32(0)), true
 	}
+	if isUndecided(got) {
+		r.DefaultMemoryWithoutGpus = new(got.GetDefaultMemoryWithoutGpus())
+	}
 	return withResources(spec, r)
 }
 
@@ -257,7 +277,7 @@ func (s *State) withResourcesOfTeam(w *world, team string, u *musterv1.UpsertWor
 // giveRolesDefaults gives each role in spec, which the caller owns, the present defaults of a team.
 // A spec that they would make too large keeps what it has.
 func (s *State) giveRolesDefaults(spec *musterv1.JobSpec, team string) {
-	if !hasRoomForDefaults(spec) {
+	if !s.hasRoomForDefaults(spec) {
 		return
 	}
 	for _, role := range spec.Roles {
@@ -267,8 +287,11 @@ func (s *State) giveRolesDefaults(spec *musterv1.JobSpec, team string) {
 	}
 }
 
-func hasRoomForDefaults(spec *musterv1.JobSpec) bool {
-	const maxBytesPerRole = 32
+func (s *State) hasRoomForDefaults(spec *musterv1.JobSpec) bool {
+	maxBytesPerRole := 32
+	if s.follows(defaultsSuitEveryKind) {
+		maxBytesPerRole = 48 // an undecided spec has a further field
+	}
 	return proto.Size(spec)+len(spec.Roles)*maxBytesPerRole <= maxJobSpec
 }
 
@@ -290,25 +313,28 @@ func (s *State) reviewDefaultsFor(h *host) {
 		}
 		for i, role := range j.rec.Spec.Roles {
 			r := s.defaultsWithoutGPUs(role.World, j.rec.Team, h)
-			if r != nil && hasRoomForDefaults(j.rec.Spec) {
+			if r != nil && s.hasRoomForDefaults(j.rec.Spec) {
 				s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Spec.Roles[i].World.Resources = r })
 			}
 		}
 	}
 }
 
-// defaultsWithoutGPUs returns new resources for a spec that has the defaults for the GPU of a slot,
-// if h suits it and no suitable host brings GPUs. Otherwise it returns nil.
+// defaultsWithoutGPUs returns the other defaults that an undecided spec got at its submission, if h
+// suits it and no suitable host brings GPUs. Otherwise it returns nil.
 func (s *State) defaultsWithoutGPUs(spec *musterv1.WorldSpec, team string, h *host) *musterv1.Resources {
-	if !hasDefaults(spec.GetResources()) || namesGPUs(spec) || !takesDefaultResources(spec) {
+	if !isUndecided(spec.GetResources()) || namesGPUs(spec) || !takesDefaultResources(spec) {
 		return nil
 	}
 	asks := DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
-	if _, suits := asks.suits(h); !suits {
+	if _, suits := asks.suits(h); !suits || s.slotBringsGPU(spec, team) {
 		return nil
 	}
-	if r := s.withDefaultResources(spec, team).Resources; r.GetHasDefaultGpus() {
-		return r
+	r := namedResources(spec)
+	r.Gpus, r.HasDefaultGpus = new(uint32(0)), true
+	if r.MemoryBytes == 0 {
+		r.MemoryBytes = min(spec.Resources.GetDefaultMemoryWithoutGpus(), MaxMemory)
+		r.HasDefaultMemory = r.MemoryBytes != 0
 	}
-	return nil
+	return r
 }

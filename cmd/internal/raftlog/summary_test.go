@@ -36,7 +36,7 @@ func TestSummary_EachCommandHasOne(t *testing.T) {
 	require.False(t, ok, "this test would not notice a missing case")
 }
 
-// plant sets every field of a message. Each text has the name of its field, between square brackets.
+// plant sets every field of a message. Each text has the name of its field, in square brackets.
 // variant selects the field of each oneof, the value of each enum, and that of all flags. The field
 // at the position omit stays empty, since a summary may show another field in its place.
 func plant(m protoreflect.Message, variant, omit, depth int) {

@@ -35,6 +35,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		add(r.MilliCpus != 0 || r.HasDefaultCpus, "CPUs per proc", CPUsText(uint64(r.MilliCpus))+textIf(r.HasDefaultCpus, " (the team's default)"))
 		add(r.MemoryBytes != 0 || r.HasDefaultMemory, "Memory per proc", MemoryText(r.MemoryBytes)+textIf(r.HasDefaultMemory, " (the team's default)"))
 		add(r.AllMemory, "Memory per proc", "all of its host")
+		add(r.DefaultMemoryWithoutGpus != nil, "Memory without GPUs", MemoryText(r.GetDefaultMemoryWithoutGpus()))
 		add(r.NodeRates != nil, "Rates per node", nodeRatesText(r.NodeRates))
 		add(r.MaxProcesses != 0, "Max processes", strconv.Itoa(int(r.MaxProcesses)))
 	}

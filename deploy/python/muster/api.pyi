@@ -579,7 +579,8 @@ class Resources(Message):
     all_memory: b.bool
     has_default_gpus: b.bool
     node_rates: NodeRates
-    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., max_processes: b.int | None = ..., has_default_cpus: b.bool | None = ..., has_default_memory: b.bool | None = ..., all_memory: b.bool | None = ..., has_default_gpus: b.bool | None = ..., node_rates: NodeRates | None = ...) -> None: ...
+    default_memory_without_gpus: b.int
+    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., max_processes: b.int | None = ..., has_default_cpus: b.bool | None = ..., has_default_memory: b.bool | None = ..., all_memory: b.bool | None = ..., has_default_gpus: b.bool | None = ..., node_rates: NodeRates | None = ..., default_memory_without_gpus: b.int | None = ...) -> None: ...
 
 class NodeRates(Message):
     least_cpus: b.int

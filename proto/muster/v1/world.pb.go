@@ -3611,9 +3611,12 @@ type Resources struct {
 	HasDefaultGpus bool `protobuf:"varint,701,opt,name=has_default_gpus,json=hasDefaultGpus,proto3" json:"has_default_gpus,omitempty"`
 	// How a batch job's CPUs and memory follow from its options. If it is absent, the job keeps both
 	// when it runs again.
-	NodeRates     *NodeRates `protobuf:"bytes,702,opt,name=node_rates,json=nodeRates,proto3" json:"node_rates,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NodeRates *NodeRates `protobuf:"bytes,702,opt,name=node_rates,json=nodeRates,proto3" json:"node_rates,omitempty"`
+	// Present if no host suited the rank at its submission, so that it got the defaults for one GPU.
+	// It gets this default memory instead if its first suitable host has no GPUs. Bytes; 0 = none.
+	DefaultMemoryWithoutGpus *uint64 `protobuf:"varint,703,opt,name=default_memory_without_gpus,json=defaultMemoryWithoutGpus,proto3,oneof" json:"default_memory_without_gpus,omitempty"`
+	unknownFields            protoimpl.UnknownFields
+	sizeCache                protoimpl.SizeCache
 }
 
 func (x *Resources) Reset() {
@@ -3707,6 +3710,13 @@ func (x *Resources) GetNodeRates() *NodeRates {
 		return x.NodeRates
 	}
 	return nil
+}
+
+func (x *Resources) GetDefaultMemoryWithoutGpus() uint64 {
+	if x != nil && x.DefaultMemoryWithoutGpus != nil {
+		return *x.DefaultMemoryWithoutGpus
+	}
+	return 0
 }
 
 // NodeRates has what is needed to give a node of a batch job other defaults of its team.
@@ -4797,7 +4807,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x17\n" +
-	"\x06script\x18\x90\x03 \x01(\fR\x06script\"\xf0\x02\n" +
+	"\x06script\x18\x90\x03 \x01(\fR\x06script\"\xd5\x03\n" +
 	"\tResources\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1d\n" +
 	"\n" +
@@ -4810,8 +4820,10 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"all_memory\x18\xbc\x05 \x01(\bR\tallMemory\x12)\n" +
 	"\x10has_default_gpus\x18\xbd\x05 \x01(\bR\x0ehasDefaultGpus\x124\n" +
 	"\n" +
-	"node_rates\x18\xbe\x05 \x01(\v2\x14.muster.v1.NodeRatesR\tnodeRatesB\a\n" +
-	"\x05_gpus\"\xec\x01\n" +
+	"node_rates\x18\xbe\x05 \x01(\v2\x14.muster.v1.NodeRatesR\tnodeRates\x12C\n" +
+	"\x1bdefault_memory_without_gpus\x18\xbf\x05 \x01(\x04H\x01R\x18defaultMemoryWithoutGpus\x88\x01\x01B\a\n" +
+	"\x05_gpusB\x1e\n" +
+	"\x1c_default_memory_without_gpus\"\xec\x01\n" +
 	"\tNodeRates\x12\x1d\n" +
 	"\n" +
 	"least_cpus\x18\x01 \x01(\rR\tleastCpus\x12,\n" +

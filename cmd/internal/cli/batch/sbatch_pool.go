@@ -48,7 +48,7 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 	}
 	lengthNs := lengthOfNew(spec, limits, status.GetState().GetSettings())
 	demand := demandOfBatch(spec, caller.GetGrant())
-	// Nobody knows when a dependent job starts, or the last task of an array.
+	// It is unknown when a dependent job starts, or the last task of an array.
 	mayStartLate := s.given.Has("dependency") || s.given.Has("array")
 	var pool []slurm.Host
 	runsSteps := false

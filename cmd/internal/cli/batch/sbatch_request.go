@@ -128,7 +128,7 @@ func (s *submission) completeSpec(spec *musterv1.WorldSpec, placement slurm.Plac
 	spec.ProcsPerHost = 1
 	spec.DistinctHosts = true
 	// An excessive amount is cut to just above its limit, so that it is refused and cannot overflow.
-	// Omits AllMemory, HasDefaultGpus, NodeRates.
+	// Omits AllMemory, HasDefaultGpus, NodeRates, DefaultMemoryWithoutGpus.
 	spec.Resources = &musterv1.Resources{
 		Gpus:         new(uint32(share.GPUs)),
 		MilliCpus:    uint32(min(share.CPUs*milliPerCPU, fsm.MaxMilliCPUs+1)),

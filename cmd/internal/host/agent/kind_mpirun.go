@@ -63,7 +63,8 @@ func (mpirunKind) room(order *musterv1.SpawnOrder) *musterv1.Resources {
 	ranks := uint64(order.GetLocalWorldSize())
 	const maxProcesses = 1 << 22 // of Linux
 	// Only the limits are summed.
-	// Omits Gpus, HasDefaultCpus, HasDefaultMemory, AllMemory, HasDefaultGpus, NodeRates.
+	// Omits Gpus, HasDefaultCpus, HasDefaultMemory, AllMemory, HasDefaultGpus, NodeRates,
+	// DefaultMemoryWithoutGpus.
 	return &musterv1.Resources{
 		MilliCpus:    uint32(min(ranks*uint64(r.GetMilliCpus()), math.MaxUint32)),
 		MemoryBytes:  ranks * r.GetMemoryBytes(),
