@@ -195,7 +195,7 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 	s.vacateLostHosts(w)
 	s.takeBackUnsuitable(w.places.Values())
 	restart := s.describeEpisode(w, endedEpisode{
-		cause:   &musterv1.Cause{Fault: musterv1.Cause_FAULT_REQUEST, Number: s.Number()},
+		cause:   &musterv1.Cause{Fault: musterv1.Cause_FAULT_REQUEST, Number: s.core.Number},
 		isWhole: len(ranks) == int(Size(w.rec.Spec)),
 	})
 	s.emitRestarted(w, ranks, restart, "by an operator")
