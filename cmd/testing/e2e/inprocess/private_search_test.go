@@ -57,7 +57,12 @@ func TestPrivate_OnlyConcealedViewsHaveWords(t *testing.T) {
 	for name, method := range methodsOfAPI() {
 		names = append(names, name)
 		var visit func(protoreflect.MessageDescriptor)
+		visited := map[protoreflect.FullName]bool{} // a message may contain itself
 		visit = func(m protoreflect.MessageDescriptor) {
+			if visited[m.FullName()] {
+				return
+			}
+			visited[m.FullName()] = true
 			for i := range m.Fields().Len() {
 				f := m.Fields().Get(i)
 				if f.Message() == nil {
