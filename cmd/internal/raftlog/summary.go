@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -247,16 +248,16 @@ func proc(p *musterv1.ProcRef) string {
 
 var (
 	// nameCharacters matches the names of jobs, hosts, people and settings, and a caller's address.
-	nameCharacters = regexp.MustCompile(`^[\pL\p{Nd}._@+:%\[\]-]*$`)
+	nameCharacters = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\pL\p{Nd}._@+:%\[\]-]*$`) })
 	// credential matches the beginning of a token or of a cluster's secret. A job that is named after
 	// its command has only that part.
-	credential = regexp.MustCompile(`m[bgipt]1-[0-9a-v]{16}|muster-secret-`)
+	credential = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`m[bgipt]1-[0-9a-v]{16}|muster-secret-`) })
 )
 
 // name returns a name that a caller has chosen. The log also has requests that were refused, so the
 // name may be any text, even a token that was pasted into the wrong place.
 func name(text string) string {
-	if !nameCharacters.MatchString(text) || credential.MatchString(text) {
+	if !nameCharacters().MatchString(text) || credential().MatchString(text) {
 		return "(hidden)"
 	}
 	return fmt.Sprintf("%.*s", fsm.MaxName, text)

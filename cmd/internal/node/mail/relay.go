@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	gomail "github.com/wneessen/go-mail"
@@ -156,7 +157,9 @@ func replyToMessage(err error) int {
 }
 
 // fullName matches a host name that has a domain.
-var fullName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)+[a-z]([a-z0-9-]*[a-z0-9])?$`)
+var fullName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)+[a-z]([a-z0-9-]*[a-z0-9])?$`)
+})
 
 // greeting returns the name for EHLO. RFC 5321 requires a full host name or else an address in
 // brackets, and strict relays enforce that. local is this end of the connection.
@@ -165,7 +168,7 @@ func greeting(hostname string, local netip.Addr) string {
 	isPlaceholder := strings.HasPrefix(name, "localhost.") || strings.HasSuffix(name, ".localdomain")
 	local = local.Unmap().WithZone("")
 	switch {
-	case fullName.MatchString(name) && !isPlaceholder:
+	case fullName().MatchString(name) && !isPlaceholder:
 		return name
 	case local.Is6():
 		return "[IPv6:" + local.String() + "]"
