@@ -21,7 +21,7 @@ PYTHON_PACKAGE := deploy/python/muster
 BUILT_FROM = $(shell commit=$$(git rev-parse HEAD 2>/dev/null) && echo "+$${commit:0:8}$$(git status --porcelain | sed -n '1s/.*/.dirty/p')")
 
 # Other rules name the tools, so this file comes first.
-include .ci/tools.mk
+-include .ci/tools.mk
 
 # Rare garbage collections save a fifth of the time of the compiler, and of tests that only compute. Benchmarks, and tests that measure
 # memory, keep the default.
@@ -143,5 +143,5 @@ cluster-stop: ## stop the servers that "make cluster" started, and keep their da
 clean: cluster-stop ## remove everything that make created, also the data of "make cluster"
 	rm -rf muster .build .muster
 
-# All other targets.
-include .ci/tests.mk .ci/checks.mk .ci/search.mk .ci/bench.mk .ci/release.mk .ci/upgrade.mk .ci/guards.mk .ci/systemd.mk .ci/ways.mk
+# All other targets. A copy of the source without .ci can still be built and installed.
+-include .ci/tests.mk .ci/checks.mk .ci/search.mk .ci/bench.mk .ci/release.mk .ci/upgrade.mk .ci/guards.mk .ci/systemd.mk .ci/ways.mk
