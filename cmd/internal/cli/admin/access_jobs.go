@@ -2,8 +2,6 @@ package admin
 
 import (
 	"context"
-	"fmt"
-	"strings"
 
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -86,11 +84,8 @@ func (r remainingJobs) print(t *render.Buffer, owner string) {
 func namesOfJobs(jobs []*musterv1.JobSummary) string {
 	const maxNamed = 10
 	var names []string
-	for _, job := range jobs[:min(len(jobs), maxNamed)] {
+	for _, job := range jobs {
 		names = append(names, job.Job)
 	}
-	if more := len(jobs) - maxNamed; more > 0 {
-		names = append(names, fmt.Sprint("and ", more, " more"))
-	}
-	return strings.Join(names, ", ")
+	return joinFirst(names, maxNamed)
 }

@@ -84,8 +84,13 @@ func describeMissedHosts(changed []hostSetting, hosts []*musterv1.HostView, pres
 func listNames(names []string) string {
 	const maxNames = 100
 	slices.Sort(names)
-	if len(names) > maxNames {
-		names = append(names[:maxNames], fmt.Sprintf("and %d more", len(names)-maxNames))
+	return render.OneLine(joinFirst(names, maxNames))
+}
+
+// joinFirst lists at most some names, and counts the others.
+func joinFirst(names []string, most int) string {
+	if len(names) <= most {
+		return strings.Join(names, ", ")
 	}
-	return render.OneLine(strings.Join(names, ", "))
+	return fmt.Sprintf("%s, and %d more", strings.Join(names[:most], ", "), len(names)-most)
 }
