@@ -130,6 +130,22 @@ class CollectiveFinding(Message):
     slow: SlowRank
     def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., verdict: StallVerdict | None = ..., stall_ns: b.int | None = ..., slow: SlowRank | None = ...) -> None: ...
 
+class Forecast(Message):
+    start_unix_ms: b.int
+    expected_unix_ms: b.int
+    late_unix_ms: b.int
+    age_ns: b.int
+    def __init__(_self, *, start_unix_ms: b.int | None = ..., expected_unix_ms: b.int | None = ..., late_unix_ms: b.int | None = ..., age_ns: b.int | None = ...) -> None: ...
+
+class ForecastStatus(Message):
+    age_ns: b.int
+    cut: b.bool
+    scored: b.int
+    near: b.int
+    near_share: b.float
+    shows_late: b.bool
+    def __init__(_self, *, age_ns: b.int | None = ..., cut: b.bool | None = ..., scored: b.int | None = ..., near: b.int | None = ..., near_share: b.float | None = ..., shows_late: b.bool | None = ...) -> None: ...
+
 class GPU(Message):
     Driver: _Enum
     DRIVER_UNSPECIFIED: b.int
@@ -1046,7 +1062,8 @@ class ExplainRequest(Request[ExplainResponse]):
     one_rank: b.bool
     stale: b.bool
     omit_events: b.bool
-    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., one_rank: b.bool | None = ..., stale: b.bool | None = ..., omit_events: b.bool | None = ...) -> None: ...
+    forecast: b.bool
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., one_rank: b.bool | None = ..., stale: b.bool | None = ..., omit_events: b.bool | None = ..., forecast: b.bool | None = ...) -> None: ...
 
 class ExplainResponse(Message):
     world: WorldView
@@ -1066,7 +1083,8 @@ class ExplainResponse(Message):
     now_unix_ms: b.int
     queue_note: b.str
     team_limit: b.str
-    def __init__(_self, *, world: WorldView | None = ..., missing: b.bytes | None = ..., missing_count: b.int | None = ..., places: b.int | None = ..., missing_places: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., orders: t.Iterable[DueOrder] | None = ..., order_count: b.int | None = ..., next: t.Iterable[NextAction] | None = ..., notes: t.Iterable[b.str] | None = ..., events: t.Iterable[Event] | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ..., now_unix_ms: b.int | None = ..., queue_note: b.str | None = ..., team_limit: b.str | None = ...) -> None: ...
+    forecast: Forecast
+    def __init__(_self, *, world: WorldView | None = ..., missing: b.bytes | None = ..., missing_count: b.int | None = ..., places: b.int | None = ..., missing_places: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., orders: t.Iterable[DueOrder] | None = ..., order_count: b.int | None = ..., next: t.Iterable[NextAction] | None = ..., notes: t.Iterable[b.str] | None = ..., events: t.Iterable[Event] | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ..., now_unix_ms: b.int | None = ..., queue_note: b.str | None = ..., team_limit: b.str | None = ..., forecast: Forecast | None = ...) -> None: ...
 
 class DueOrder(Message):
     id: b.int
@@ -1882,7 +1900,8 @@ class JobsRequest(Request[JobsResponse]):
     include_ended: b.bool
     page_token: b.str
     stale: b.bool
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., include_ended: b.bool | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ...) -> None: ...
+    forecast: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., include_ended: b.bool | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., forecast: b.bool | None = ...) -> None: ...
 
 class JobsResponse(Message):
     jobs: t.MutableSequence[JobView]
@@ -1909,7 +1928,8 @@ class JobView(Message):
     private: b.bool
     account: TimeAccount
     trouble: Trouble
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ..., trouble: Trouble | None = ...) -> None: ...
+    forecast: Forecast
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ..., trouble: Trouble | None = ..., forecast: Forecast | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str
@@ -2004,6 +2024,22 @@ class AttendRequest(Message):
 class AttendResponse(Message):
     def __init__(_self) -> None: ...
 
+class ForecastJobRequest(Request[ForecastJobResponse]):
+    world: UpsertWorldRequest
+    job: SubmitJobRequest
+    advise: b.bool
+    def __init__(_self, *, world: UpsertWorldRequest | None = ..., job: SubmitJobRequest | None = ..., advise: b.bool | None = ...) -> None: ...
+
+class ForecastJobResponse(Message):
+    forecast: Forecast
+    starts_now: b.bool
+    hosts: b.str
+    shorter_limit_ns: b.int
+    starts_if_preemptible: b.bool
+    cut: b.bool
+    now_unix_ms: b.int
+    def __init__(_self, *, forecast: Forecast | None = ..., starts_now: b.bool | None = ..., hosts: b.str | None = ..., shorter_limit_ns: b.int | None = ..., starts_if_preemptible: b.bool | None = ..., cut: b.bool | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
+
 class JobSummary(Message):
     Kind: _Enum
     KIND_UNSPECIFIED: b.int
@@ -2073,7 +2109,8 @@ class JobSummary(Message):
     latest_run: LatestRun
     detail: Detail
     bill: Bill
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ..., bill: Bill | None = ...) -> None: ...
+    forecast: Forecast
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ..., bill: Bill | None = ..., forecast: Forecast | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str
@@ -2095,7 +2132,8 @@ class ListJobsRequest(Request[ListJobsResponse]):
     generations: t.MutableSequence[b.int]
     brief: b.bool
     only_troubled: b.bool
-    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ..., generations: t.Iterable[b.int] | None = ..., brief: b.bool | None = ..., only_troubled: b.bool | None = ...) -> None: ...
+    forecast: b.bool
+    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ..., generations: t.Iterable[b.int] | None = ..., brief: b.bool | None = ..., only_troubled: b.bool | None = ..., forecast: b.bool | None = ...) -> None: ...
 
 class ListJobsResponse(Message):
     class Task(Message):
@@ -2114,7 +2152,8 @@ class FindJobRequest(Request[FindJobResponse]):
     name: b.str
     generation: b.int
     with_tasks: b.bool
-    def __init__(_self, *, name: b.str | None = ..., generation: b.int | None = ..., with_tasks: b.bool | None = ...) -> None: ...
+    forecast: b.bool
+    def __init__(_self, *, name: b.str | None = ..., generation: b.int | None = ..., with_tasks: b.bool | None = ..., forecast: b.bool | None = ...) -> None: ...
 
 class FindJobResponse(Message):
     class Part(Message):
@@ -3043,7 +3082,8 @@ class QueueRequest(Request[QueueResponse]):
     page_size: b.int
     page_token: b.str
     worlds: t.MutableSequence[b.str]
-    def __init__(_self, *, page_size: b.int | None = ..., page_token: b.str | None = ..., worlds: t.Iterable[b.str] | None = ...) -> None: ...
+    forecast: b.bool
+    def __init__(_self, *, page_size: b.int | None = ..., page_token: b.str | None = ..., worlds: t.Iterable[b.str] | None = ..., forecast: b.bool | None = ...) -> None: ...
 
 class QueueResponse(Message):
     worlds: t.MutableSequence[QueuedWorld]
@@ -3051,7 +3091,8 @@ class QueueResponse(Message):
     total: b.int
     fair: b.bool
     now_unix_ms: b.int
-    def __init__(_self, *, worlds: t.Iterable[QueuedWorld] | None = ..., next_page_token: b.str | None = ..., total: b.int | None = ..., fair: b.bool | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
+    forecast_status: ForecastStatus
+    def __init__(_self, *, worlds: t.Iterable[QueuedWorld] | None = ..., next_page_token: b.str | None = ..., total: b.int | None = ..., fair: b.bool | None = ..., now_unix_ms: b.int | None = ..., forecast_status: ForecastStatus | None = ...) -> None: ...
 
 class QueuedWorld(Message):
     position: b.int
@@ -3066,7 +3107,8 @@ class QueuedWorld(Message):
     reserved: b.bool
     starts_by_unix_ms: b.int
     why: b.str
-    def __init__(_self, *, position: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., priority: b.int | None = ..., slots: b.int | None = ..., gpus: b.int | None = ..., waited_ns: b.int | None = ..., reserved: b.bool | None = ..., starts_by_unix_ms: b.int | None = ..., why: b.str | None = ...) -> None: ...
+    forecast: Forecast
+    def __init__(_self, *, position: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., priority: b.int | None = ..., slots: b.int | None = ..., gpus: b.int | None = ..., waited_ns: b.int | None = ..., reserved: b.bool | None = ..., starts_by_unix_ms: b.int | None = ..., why: b.str | None = ..., forecast: Forecast | None = ...) -> None: ...
 
 class Usage(Message):
     day: b.int

@@ -740,7 +740,9 @@ type JobsRequest struct {
 	// The next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Read the state of this node, without the leader. It may be old.
-	Stale         bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Also ask for JobView.forecast. The leader computes forecasts only on request.
+	Forecast      bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -806,6 +808,13 @@ func (x *JobsRequest) GetPageToken() string {
 func (x *JobsRequest) GetStale() bool {
 	if x != nil {
 		return x.Stale
+	}
+	return false
+}
+
+func (x *JobsRequest) GetForecast() bool {
+	if x != nil {
+		return x.Forecast
 	}
 	return false
 }
@@ -926,7 +935,9 @@ type JobView struct {
 	// As JobSummary.account.
 	Account *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	// As JobSummary.trouble.
-	Trouble       *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	// As JobSummary.forecast.
+	Forecast      *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1069,6 +1080,13 @@ func (x *JobView) GetAccount() *TimeAccount {
 func (x *JobView) GetTrouble() *Trouble {
 	if x != nil {
 		return x.Trouble
+	}
+	return nil
+}
+
+func (x *JobView) GetForecast() *Forecast {
+	if x != nil {
+		return x.Forecast
 	}
 	return nil
 }
@@ -1851,6 +1869,203 @@ func (*AttendResponse) Descriptor() ([]byte, []int) {
 	return file_muster_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
+// ForecastJobRequest asks when a job would start if the caller submitted it now. Nothing is
+// created. The job's name, environment, secret variables and upload do not matter.
+type ForecastJobRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The submission, which needs no `meta`.
+	//
+	// Types that are valid to be assigned to Submission:
+	//
+	//	*ForecastJobRequest_World
+	//	*ForecastJobRequest_Job
+	Submission isForecastJobRequest_Submission `protobuf_oneof:"submission"`
+	// If the job would wait, also look for changes with which it would start now.
+	Advise        bool `protobuf:"varint,3,opt,name=advise,proto3" json:"advise,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastJobRequest) Reset() {
+	*x = ForecastJobRequest{}
+	mi := &file_muster_v1_job_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastJobRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastJobRequest) ProtoMessage() {}
+
+func (x *ForecastJobRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastJobRequest.ProtoReflect.Descriptor instead.
+func (*ForecastJobRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ForecastJobRequest) GetSubmission() isForecastJobRequest_Submission {
+	if x != nil {
+		return x.Submission
+	}
+	return nil
+}
+
+func (x *ForecastJobRequest) GetWorld() *UpsertWorldRequest {
+	if x != nil {
+		if x, ok := x.Submission.(*ForecastJobRequest_World); ok {
+			return x.World
+		}
+	}
+	return nil
+}
+
+func (x *ForecastJobRequest) GetJob() *SubmitJobRequest {
+	if x != nil {
+		if x, ok := x.Submission.(*ForecastJobRequest_Job); ok {
+			return x.Job
+		}
+	}
+	return nil
+}
+
+func (x *ForecastJobRequest) GetAdvise() bool {
+	if x != nil {
+		return x.Advise
+	}
+	return false
+}
+
+type isForecastJobRequest_Submission interface {
+	isForecastJobRequest_Submission()
+}
+
+type ForecastJobRequest_World struct {
+	// A single world with a program.
+	World *UpsertWorldRequest `protobuf:"bytes,1,opt,name=world,proto3,oneof"`
+}
+
+type ForecastJobRequest_Job struct {
+	// An array or a job of roles.
+	Job *SubmitJobRequest `protobuf:"bytes,2,opt,name=job,proto3,oneof"`
+}
+
+func (*ForecastJobRequest_World) isForecastJobRequest_Submission() {}
+
+func (*ForecastJobRequest_Job) isForecastJobRequest_Submission() {}
+
+// ForecastJobResponse has the forecast for a job that was not submitted.
+type ForecastJobResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the job, or its first part, would start; absent if that is unknown.
+	Forecast *Forecast `protobuf:"bytes,1,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// It would get hosts at once, or as soon as the jobs that it preempts have stopped.
+	StartsNow bool `protobuf:"varint,2,opt,name=starts_now,json=startsNow,proto3" json:"starts_now,omitempty"`
+	// The hosts on which it would start, for display, such as "gpu[01-02]"; empty if unknown.
+	Hosts string `protobuf:"bytes,3,opt,name=hosts,proto3" json:"hosts,omitempty"`
+	// With `advise`: a shorter time limit with which it would start now; 0 = none was found.
+	ShorterLimitNs int64 `protobuf:"varint,4,opt,name=shorter_limit_ns,json=shorterLimitNs,proto3" json:"shorter_limit_ns,omitempty"`
+	// With `advise`: it would start now if it were preemptible.
+	StartsIfPreemptible bool `protobuf:"varint,5,opt,name=starts_if_preemptible,json=startsIfPreemptible,proto3" json:"starts_if_preemptible,omitempty"`
+	// The leader has given up before the forecast was complete.
+	Cut bool `protobuf:"varint,6,opt,name=cut,proto3" json:"cut,omitempty"`
+	// Wall clock of the leader in Unix milliseconds.
+	NowUnixMs     int64 `protobuf:"varint,7,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastJobResponse) Reset() {
+	*x = ForecastJobResponse{}
+	mi := &file_muster_v1_job_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastJobResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastJobResponse) ProtoMessage() {}
+
+func (x *ForecastJobResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastJobResponse.ProtoReflect.Descriptor instead.
+func (*ForecastJobResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ForecastJobResponse) GetForecast() *Forecast {
+	if x != nil {
+		return x.Forecast
+	}
+	return nil
+}
+
+func (x *ForecastJobResponse) GetStartsNow() bool {
+	if x != nil {
+		return x.StartsNow
+	}
+	return false
+}
+
+func (x *ForecastJobResponse) GetHosts() string {
+	if x != nil {
+		return x.Hosts
+	}
+	return ""
+}
+
+func (x *ForecastJobResponse) GetShorterLimitNs() int64 {
+	if x != nil {
+		return x.ShorterLimitNs
+	}
+	return 0
+}
+
+func (x *ForecastJobResponse) GetStartsIfPreemptible() bool {
+	if x != nil {
+		return x.StartsIfPreemptible
+	}
+	return false
+}
+
+func (x *ForecastJobResponse) GetCut() bool {
+	if x != nil {
+		return x.Cut
+	}
+	return false
+}
+
+func (x *ForecastJobResponse) GetNowUnixMs() int64 {
+	if x != nil {
+		return x.NowUnixMs
+	}
+	return 0
+}
+
 // Range is the indexes first, first + step, and so on up to last.
 type Array_Range struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1866,7 +2081,7 @@ type Array_Range struct {
 
 func (x *Array_Range) Reset() {
 	*x = Array_Range{}
-	mi := &file_muster_v1_job_proto_msgTypes[20]
+	mi := &file_muster_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1878,7 +2093,7 @@ func (x *Array_Range) String() string {
 func (*Array_Range) ProtoMessage() {}
 
 func (x *Array_Range) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[20]
+	mi := &file_muster_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2149,7 @@ type TasksResponse_Task struct {
 
 func (x *TasksResponse_Task) Reset() {
 	*x = TasksResponse_Task{}
-	mi := &file_muster_v1_job_proto_msgTypes[21]
+	mi := &file_muster_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2161,7 @@ func (x *TasksResponse_Task) String() string {
 func (*TasksResponse_Task) ProtoMessage() {}
 
 func (x *TasksResponse_Task) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[21]
+	mi := &file_muster_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2003,7 +2218,7 @@ type ChangeJobRequest_Stop struct {
 
 func (x *ChangeJobRequest_Stop) Reset() {
 	*x = ChangeJobRequest_Stop{}
-	mi := &file_muster_v1_job_proto_msgTypes[22]
+	mi := &file_muster_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2015,7 +2230,7 @@ func (x *ChangeJobRequest_Stop) String() string {
 func (*ChangeJobRequest_Stop) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Stop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[22]
+	mi := &file_muster_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2273,7 @@ type ChangeJobRequest_Scale struct {
 
 func (x *ChangeJobRequest_Scale) Reset() {
 	*x = ChangeJobRequest_Scale{}
-	mi := &file_muster_v1_job_proto_msgTypes[23]
+	mi := &file_muster_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2070,7 +2285,7 @@ func (x *ChangeJobRequest_Scale) String() string {
 func (*ChangeJobRequest_Scale) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Scale) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[23]
+	mi := &file_muster_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2324,7 @@ type ChangeJobRequest_Retry struct {
 
 func (x *ChangeJobRequest_Retry) Reset() {
 	*x = ChangeJobRequest_Retry{}
-	mi := &file_muster_v1_job_proto_msgTypes[24]
+	mi := &file_muster_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2121,7 +2336,7 @@ func (x *ChangeJobRequest_Retry) String() string {
 func (*ChangeJobRequest_Retry) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[24]
+	mi := &file_muster_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2361,7 @@ type ChangeJobRequest_Again struct {
 
 func (x *ChangeJobRequest_Again) Reset() {
 	*x = ChangeJobRequest_Again{}
-	mi := &file_muster_v1_job_proto_msgTypes[25]
+	mi := &file_muster_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2373,7 @@ func (x *ChangeJobRequest_Again) String() string {
 func (*ChangeJobRequest_Again) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Again) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[25]
+	mi := &file_muster_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2398,7 @@ type ChangeJobRequest_Delete struct {
 
 func (x *ChangeJobRequest_Delete) Reset() {
 	*x = ChangeJobRequest_Delete{}
-	mi := &file_muster_v1_job_proto_msgTypes[26]
+	mi := &file_muster_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2410,7 @@ func (x *ChangeJobRequest_Delete) String() string {
 func (*ChangeJobRequest_Delete) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[26]
+	mi := &file_muster_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2430,7 @@ var File_muster_v1_job_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x13muster/v1/job.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x99\x02\n" +
+	"\x13muster/v1/job.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x99\x02\n" +
 	"\aJobSpec\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12)\n" +
 	"\x05roles\x18\x02 \x03(\v2\x13.muster.v1.RoleSpecR\x05roles\x12\x18\n" +
@@ -2277,7 +2492,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"generation\x12\x18\n" +
 	"\achanged\x18\x03 \x01(\bR\achanged\x12\x12\n" +
 	"\x04note\x18\x04 \x01(\tR\x04note\x12\x16\n" +
-	"\x06number\x18\x05 \x01(\x04R\x06number\"\x99\x01\n" +
+	"\x06number\x18\x05 \x01(\x04R\x06number\"\xb6\x01\n" +
 	"\vJobsRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2286,13 +2501,14 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\rinclude_ended\x18\x03 \x01(\bR\fincludeEnded\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\bR\x05stale\"\xca\x01\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12\x1b\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\"\xca\x01\n" +
 	"\fJobsResponse\x12&\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x12.muster.v1.JobViewR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x04 \x01(\x03R\tnowUnixMs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xc1\x04\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xf3\x04\n" +
 	"\aJobView\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2313,7 +2529,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x12\x19\n" +
 	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x121\n" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
-	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\"\x8b\x02\n" +
+	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x120\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +
@@ -2396,7 +2613,22 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"END_KILLED\x10\x01\x12\f\n" +
 	"\bEND_DONE\x10\x02\"\x10\n" +
-	"\x0eAttendResponseB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x0eAttendResponse\"\xa2\x01\n" +
+	"\x12ForecastJobRequest\x125\n" +
+	"\x05world\x18\x01 \x01(\v2\x1d.muster.v1.UpsertWorldRequestH\x00R\x05world\x12/\n" +
+	"\x03job\x18\x02 \x01(\v2\x1b.muster.v1.SubmitJobRequestH\x00R\x03job\x12\x16\n" +
+	"\x06advise\x18\x03 \x01(\bR\x06adviseB\f\n" +
+	"\n" +
+	"submission\"\x8b\x02\n" +
+	"\x13ForecastJobResponse\x12/\n" +
+	"\bforecast\x18\x01 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x12\x1d\n" +
+	"\n" +
+	"starts_now\x18\x02 \x01(\bR\tstartsNow\x12\x14\n" +
+	"\x05hosts\x18\x03 \x01(\tR\x05hosts\x12(\n" +
+	"\x10shorter_limit_ns\x18\x04 \x01(\x03R\x0eshorterLimitNs\x122\n" +
+	"\x15starts_if_preemptible\x18\x05 \x01(\bR\x13startsIfPreemptible\x12\x10\n" +
+	"\x03cut\x18\x06 \x01(\bR\x03cut\x12\x1e\n" +
+	"\vnow_unix_ms\x18\a \x01(\x03R\tnowUnixMsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_job_proto_rawDescOnce sync.Once
@@ -2411,7 +2643,7 @@ func file_muster_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_muster_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_muster_v1_job_proto_goTypes = []any{
 	(RoleCondition_Until)(0),        // 0: muster.v1.RoleCondition.Until
 	(AttendRequest_End)(0),          // 1: muster.v1.AttendRequest.End
@@ -2435,66 +2667,74 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*RoleAddressResponse)(nil),     // 19: muster.v1.RoleAddressResponse
 	(*AttendRequest)(nil),           // 20: muster.v1.AttendRequest
 	(*AttendResponse)(nil),          // 21: muster.v1.AttendResponse
-	(*Array_Range)(nil),             // 22: muster.v1.Array.Range
-	(*TasksResponse_Task)(nil),      // 23: muster.v1.TasksResponse.Task
-	(*ChangeJobRequest_Stop)(nil),   // 24: muster.v1.ChangeJobRequest.Stop
-	(*ChangeJobRequest_Scale)(nil),  // 25: muster.v1.ChangeJobRequest.Scale
-	(*ChangeJobRequest_Retry)(nil),  // 26: muster.v1.ChangeJobRequest.Retry
-	(*ChangeJobRequest_Again)(nil),  // 27: muster.v1.ChangeJobRequest.Again
-	(*ChangeJobRequest_Delete)(nil), // 28: muster.v1.ChangeJobRequest.Delete
-	(*Environment)(nil),             // 29: muster.v1.Environment
-	(*WorldSpec)(nil),               // 30: muster.v1.WorldSpec
-	(*Label)(nil),                   // 31: muster.v1.Label
-	(*RestartPolicy)(nil),           // 32: muster.v1.RestartPolicy
-	(*RequestMeta)(nil),             // 33: muster.v1.RequestMeta
-	(*Staleness)(nil),               // 34: muster.v1.Staleness
-	(*Condition)(nil),               // 35: muster.v1.Condition
-	(*Cause)(nil),                   // 36: muster.v1.Cause
-	(*TimeAccount)(nil),             // 37: muster.v1.TimeAccount
-	(*Trouble)(nil),                 // 38: muster.v1.Trouble
-	(Status)(0),                     // 39: muster.v1.Status
-	(*ImageLogin)(nil),              // 40: muster.v1.ImageLogin
-	(Failure)(0),                    // 41: muster.v1.Failure
+	(*ForecastJobRequest)(nil),      // 22: muster.v1.ForecastJobRequest
+	(*ForecastJobResponse)(nil),     // 23: muster.v1.ForecastJobResponse
+	(*Array_Range)(nil),             // 24: muster.v1.Array.Range
+	(*TasksResponse_Task)(nil),      // 25: muster.v1.TasksResponse.Task
+	(*ChangeJobRequest_Stop)(nil),   // 26: muster.v1.ChangeJobRequest.Stop
+	(*ChangeJobRequest_Scale)(nil),  // 27: muster.v1.ChangeJobRequest.Scale
+	(*ChangeJobRequest_Retry)(nil),  // 28: muster.v1.ChangeJobRequest.Retry
+	(*ChangeJobRequest_Again)(nil),  // 29: muster.v1.ChangeJobRequest.Again
+	(*ChangeJobRequest_Delete)(nil), // 30: muster.v1.ChangeJobRequest.Delete
+	(*Environment)(nil),             // 31: muster.v1.Environment
+	(*WorldSpec)(nil),               // 32: muster.v1.WorldSpec
+	(*Label)(nil),                   // 33: muster.v1.Label
+	(*RestartPolicy)(nil),           // 34: muster.v1.RestartPolicy
+	(*RequestMeta)(nil),             // 35: muster.v1.RequestMeta
+	(*Staleness)(nil),               // 36: muster.v1.Staleness
+	(*Condition)(nil),               // 37: muster.v1.Condition
+	(*Cause)(nil),                   // 38: muster.v1.Cause
+	(*TimeAccount)(nil),             // 39: muster.v1.TimeAccount
+	(*Trouble)(nil),                 // 40: muster.v1.Trouble
+	(*Forecast)(nil),                // 41: muster.v1.Forecast
+	(Status)(0),                     // 42: muster.v1.Status
+	(*ImageLogin)(nil),              // 43: muster.v1.ImageLogin
+	(*UpsertWorldRequest)(nil),      // 44: muster.v1.UpsertWorldRequest
+	(Failure)(0),                    // 45: muster.v1.Failure
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
 	5,  // 1: muster.v1.JobSpec.array:type_name -> muster.v1.Array
 	6,  // 2: muster.v1.JobSpec.after:type_name -> muster.v1.Dependency
-	29, // 3: muster.v1.JobSpec.environment:type_name -> muster.v1.Environment
-	30, // 4: muster.v1.RoleSpec.world:type_name -> muster.v1.WorldSpec
-	31, // 5: muster.v1.RoleSpec.labels:type_name -> muster.v1.Label
+	31, // 3: muster.v1.JobSpec.environment:type_name -> muster.v1.Environment
+	32, // 4: muster.v1.RoleSpec.world:type_name -> muster.v1.WorldSpec
+	33, // 5: muster.v1.RoleSpec.labels:type_name -> muster.v1.Label
 	4,  // 6: muster.v1.RoleSpec.after:type_name -> muster.v1.RoleCondition
-	32, // 7: muster.v1.RoleSpec.job_restart:type_name -> muster.v1.RestartPolicy
+	34, // 7: muster.v1.RoleSpec.job_restart:type_name -> muster.v1.RestartPolicy
 	0,  // 8: muster.v1.RoleCondition.until:type_name -> muster.v1.RoleCondition.Until
-	22, // 9: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
-	33, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
+	24, // 9: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
+	35, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
 	2,  // 11: muster.v1.SubmitJobRequest.spec:type_name -> muster.v1.JobSpec
 	11, // 12: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
-	34, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
+	36, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
 	2,  // 14: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
-	35, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
+	37, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
 	12, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
-	36, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
-	37, // 18: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
-	38, // 19: muster.v1.JobView.trouble:type_name -> muster.v1.Trouble
-	13, // 20: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
-	39, // 21: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
-	23, // 22: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
-	33, // 23: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
-	24, // 24: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
-	25, // 25: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
-	26, // 26: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
-	28, // 27: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
-	27, // 28: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
-	40, // 29: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
-	1,  // 30: muster.v1.AttendRequest.end:type_name -> muster.v1.AttendRequest.End
-	39, // 31: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	41, // 32: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	38, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
+	39, // 18: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
+	40, // 19: muster.v1.JobView.trouble:type_name -> muster.v1.Trouble
+	41, // 20: muster.v1.JobView.forecast:type_name -> muster.v1.Forecast
+	13, // 21: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
+	42, // 22: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
+	25, // 23: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
+	35, // 24: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
+	26, // 25: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
+	27, // 26: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
+	28, // 27: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
+	30, // 28: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
+	29, // 29: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
+	43, // 30: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
+	1,  // 31: muster.v1.AttendRequest.end:type_name -> muster.v1.AttendRequest.End
+	44, // 32: muster.v1.ForecastJobRequest.world:type_name -> muster.v1.UpsertWorldRequest
+	7,  // 33: muster.v1.ForecastJobRequest.job:type_name -> muster.v1.SubmitJobRequest
+	41, // 34: muster.v1.ForecastJobResponse.forecast:type_name -> muster.v1.Forecast
+	42, // 35: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	45, // 36: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }
@@ -2503,6 +2743,7 @@ func file_muster_v1_job_proto_init() {
 		return
 	}
 	file_muster_v1_account_proto_init()
+	file_muster_v1_forecast_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_job_proto_msgTypes[1].OneofWrappers = []any{}
@@ -2515,14 +2756,18 @@ func file_muster_v1_job_proto_init() {
 		(*ChangeJobRequest_Delete_)(nil),
 		(*ChangeJobRequest_Again_)(nil),
 	}
-	file_muster_v1_job_proto_msgTypes[21].OneofWrappers = []any{}
+	file_muster_v1_job_proto_msgTypes[20].OneofWrappers = []any{
+		(*ForecastJobRequest_World)(nil),
+		(*ForecastJobRequest_Job)(nil),
+	}
+	file_muster_v1_job_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_job_proto_rawDesc), len(file_muster_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

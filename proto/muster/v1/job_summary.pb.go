@@ -294,7 +294,9 @@ type JobSummary struct {
 	// Condition.detail.
 	Detail *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
 	// The resources that it was granted and has used. Absent for a living job in a brief listing.
-	Bill          *Bill `protobuf:"bytes,700,opt,name=bill,proto3" json:"bill,omitempty"`
+	Bill *Bill `protobuf:"bytes,700,opt,name=bill,proto3" json:"bill,omitempty"`
+	// On request: when the job, or its next waiting part, will probably start; absent if unknown.
+	Forecast      *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -637,6 +639,13 @@ func (x *JobSummary) GetBill() *Bill {
 	return nil
 }
 
+func (x *JobSummary) GetForecast() *Forecast {
+	if x != nil {
+		return x.Forecast
+	}
+	return nil
+}
+
 // ImagePull is the progress of the host that is furthest behind with the image of a job.
 type ImagePull struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -744,7 +753,9 @@ type ListJobsRequest struct {
 	// Living jobs may lack `command`, `reason`, `pull`, `account` and idle GPUs, which is quicker.
 	Brief bool `protobuf:"varint,511,opt,name=brief,proto3" json:"brief,omitempty"`
 	// Only those with JobSummary.trouble.
-	OnlyTroubled  bool `protobuf:"varint,530,opt,name=only_troubled,json=onlyTroubled,proto3" json:"only_troubled,omitempty"`
+	OnlyTroubled bool `protobuf:"varint,530,opt,name=only_troubled,json=onlyTroubled,proto3" json:"only_troubled,omitempty"`
+	// Also ask for JobSummary.forecast. The leader computes forecasts only on request.
+	Forecast      bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -856,6 +867,13 @@ func (x *ListJobsRequest) GetOnlyTroubled() bool {
 	return false
 }
 
+func (x *ListJobsRequest) GetForecast() bool {
+	if x != nil {
+		return x.Forecast
+	}
+	return false
+}
+
 // ListJobsResponse is one page of jobs: the living ones first, then those that have ended last.
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -948,7 +966,9 @@ type FindJobRequest struct {
 	// This generation of the job; 0 = the latest.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	// A number may also be the generation of a task's world, which is its SLURM_JOB_ID.
-	WithTasks     bool `protobuf:"varint,510,opt,name=with_tasks,json=withTasks,proto3" json:"with_tasks,omitempty"`
+	WithTasks bool `protobuf:"varint,510,opt,name=with_tasks,json=withTasks,proto3" json:"with_tasks,omitempty"`
+	// Also ask for JobSummary.forecast. The leader computes forecasts only on request.
+	Forecast      bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1000,6 +1020,13 @@ func (x *FindJobRequest) GetGeneration() uint64 {
 func (x *FindJobRequest) GetWithTasks() bool {
 	if x != nil {
 		return x.WithTasks
+	}
+	return false
+}
+
+func (x *FindJobRequest) GetForecast() bool {
+	if x != nil {
+		return x.Forecast
 	}
 	return false
 }
@@ -1522,7 +1549,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\xcf\x10\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\x81\x11\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -1575,7 +1602,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
 	"latest_run\x18\xe3\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12*\n" +
 	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x12$\n" +
-	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x1a\x8b\x01\n" +
+	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x120\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1610,7 +1638,7 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\atrouble\x18\x05 \x01(\tR\atrouble\"\xeb\x02\n" +
+	"\atrouble\x18\x05 \x01(\tR\atrouble\"\x88\x03\n" +
 	"\x0fListJobsRequest\x12\x12\n" +
 	"\x04mine\x18\x01 \x01(\bR\x04mine\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
@@ -1623,7 +1651,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12!\n" +
 	"\vgenerations\x18\xfe\x03 \x03(\x04R\vgenerations\x12\x15\n" +
 	"\x05brief\x18\xff\x03 \x01(\bR\x05brief\x12$\n" +
-	"\ronly_troubled\x18\x92\x04 \x01(\bR\fonlyTroubled\"\xbc\x02\n" +
+	"\ronly_troubled\x18\x92\x04 \x01(\bR\fonlyTroubled\x12\x1b\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\"\xbc\x02\n" +
 	"\x10ListJobsResponse\x12)\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x15.muster.v1.JobSummaryR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +
@@ -1635,14 +1664,15 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x14\n" +
 	"\x05array\x18\x02 \x01(\x04R\x05array\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\rR\x05index\"d\n" +
+	"\x05index\x18\x03 \x01(\rR\x05index\"\x81\x01\n" +
 	"\x0eFindJobRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\x1e\n" +
 	"\n" +
-	"with_tasks\x18\xfe\x03 \x01(\bR\twithTasks\"\x96\x02\n" +
+	"with_tasks\x18\xfe\x03 \x01(\bR\twithTasks\x12\x1b\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\"\x96\x02\n" +
 	"\x0fFindJobResponse\x12'\n" +
 	"\x03job\x18\x01 \x01(\v2\x15.muster.v1.JobSummaryR\x03job\x123\n" +
 	"\x04part\x18\x02 \x01(\v2\x1f.muster.v1.FindJobResponse.PartR\x04part\x12\x1e\n" +
@@ -1722,6 +1752,7 @@ var file_muster_v1_job_summary_proto_goTypes = []any{
 	(*Trouble)(nil),               // 19: muster.v1.Trouble
 	(*Detail)(nil),                // 20: muster.v1.Detail
 	(*Bill)(nil),                  // 21: muster.v1.Bill
+	(*Forecast)(nil),              // 22: muster.v1.Forecast
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
@@ -1739,19 +1770,20 @@ var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	10, // 12: muster.v1.JobSummary.latest_run:type_name -> muster.v1.LatestRun
 	20, // 13: muster.v1.JobSummary.detail:type_name -> muster.v1.Detail
 	21, // 14: muster.v1.JobSummary.bill:type_name -> muster.v1.Bill
-	15, // 15: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	14, // 16: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	3,  // 17: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	12, // 18: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
-	3,  // 19: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	13, // 20: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	15, // 21: muster.v1.LatestRun.status:type_name -> muster.v1.Status
-	15, // 22: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	22, // 15: muster.v1.JobSummary.forecast:type_name -> muster.v1.Forecast
+	15, // 16: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	14, // 17: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	3,  // 18: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	12, // 19: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
+	3,  // 20: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	13, // 21: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	15, // 22: muster.v1.LatestRun.status:type_name -> muster.v1.Status
+	15, // 23: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }
@@ -1761,6 +1793,7 @@ func file_muster_v1_job_summary_proto_init() {
 	}
 	file_muster_v1_account_proto_init()
 	file_muster_v1_collectives_proto_init()
+	file_muster_v1_forecast_proto_init()
 	file_muster_v1_reason_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_job_summary_proto_msgTypes[0].OneofWrappers = []any{}

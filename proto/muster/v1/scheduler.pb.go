@@ -871,7 +871,9 @@ type QueueRequest struct {
 	// The next_page_token of the previous page. The queue may have moved since then.
 	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Only these worlds, at most 1,000; empty = all.
-	Worlds        []string `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	Worlds []string `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	// Also ask for QueuedWorld.forecast. The leader computes forecasts only on request.
+	Forecast      bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -927,6 +929,13 @@ func (x *QueueRequest) GetWorlds() []string {
 	return nil
 }
 
+func (x *QueueRequest) GetForecast() bool {
+	if x != nil {
+		return x.Forecast
+	}
+	return false
+}
+
 // QueueResponse is one page of the queue.
 type QueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -939,9 +948,11 @@ type QueueResponse struct {
 	// Whether the order is by usage. Otherwise it is by priority, then age.
 	Fair bool `protobuf:"varint,4,opt,name=fair,proto3" json:"fair,omitempty"`
 	// Wall clock of the leader in Unix milliseconds.
-	NowUnixMs     int64 `protobuf:"varint,5,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NowUnixMs int64 `protobuf:"varint,5,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	// With QueueRequest.forecast.
+	ForecastStatus *ForecastStatus `protobuf:"bytes,720,opt,name=forecast_status,json=forecastStatus,proto3" json:"forecast_status,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueResponse) Reset() {
@@ -1009,6 +1020,13 @@ func (x *QueueResponse) GetNowUnixMs() int64 {
 	return 0
 }
 
+func (x *QueueResponse) GetForecastStatus() *ForecastStatus {
+	if x != nil {
+		return x.ForecastStatus
+	}
+	return nil
+}
+
 // QueuedWorld is a world that waits for hosts.
 type QueuedWorld struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1036,7 +1054,9 @@ type QueuedWorld struct {
 	// milliseconds; 0 if that is unknown.
 	StartsByUnixMs int64 `protobuf:"varint,11,opt,name=starts_by_unix_ms,json=startsByUnixMs,proto3" json:"starts_by_unix_ms,omitempty"`
 	// Why it waits, in words.
-	Why           string `protobuf:"bytes,12,opt,name=why,proto3" json:"why,omitempty"`
+	Why string `protobuf:"bytes,12,opt,name=why,proto3" json:"why,omitempty"`
+	// With QueueRequest.forecast: when it will probably start; absent if that is unknown.
+	Forecast      *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1153,6 +1173,13 @@ func (x *QueuedWorld) GetWhy() string {
 		return x.Why
 	}
 	return ""
+}
+
+func (x *QueuedWorld) GetForecast() *Forecast {
+	if x != nil {
+		return x.Forecast
+	}
+	return nil
 }
 
 // Usage is what worlds have held over time. GPUs and slots count from the placement of a world
@@ -1985,7 +2012,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x16muster/v1/system.proto\"\x8e\x05\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/system.proto\"\x8e\x05\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -2052,18 +2079,20 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\bpriority\x18\x03 \x01(\x05R\bpriority\"D\n" +
 	"\x13SetPriorityResponse\x12\x15\n" +
 	"\x06is_job\x18\x01 \x01(\bR\x05isJob\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"b\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x7f\n" +
 	"\fQueueRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x16\n" +
-	"\x06worlds\x18\x03 \x03(\tR\x06worlds\"\xb1\x01\n" +
+	"\x06worlds\x18\x03 \x03(\tR\x06worlds\x12\x1b\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\"\xf6\x01\n" +
 	"\rQueueResponse\x12.\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x16.muster.v1.QueuedWorldR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\rR\x05total\x12\x12\n" +
 	"\x04fair\x18\x04 \x01(\bR\x04fair\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x05 \x01(\x03R\tnowUnixMs\"\xc5\x02\n" +
+	"\vnow_unix_ms\x18\x05 \x01(\x03R\tnowUnixMs\x12C\n" +
+	"\x0fforecast_status\x18\xd0\x05 \x01(\v2\x19.muster.v1.ForecastStatusR\x0eforecastStatus\"\xf7\x02\n" +
 	"\vQueuedWorld\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x1e\n" +
@@ -2079,7 +2108,8 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\breserved\x18\n" +
 	" \x01(\bR\breserved\x12)\n" +
 	"\x11starts_by_unix_ms\x18\v \x01(\x03R\x0estartsByUnixMs\x12\x10\n" +
-	"\x03why\x18\f \x01(\tR\x03why\"\xf4\x02\n" +
+	"\x03why\x18\f \x01(\tR\x03why\x120\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\"\xf4\x02\n" +
 	"\x05Usage\x12\x10\n" +
 	"\x03day\x18\x01 \x01(\rR\x03day\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
@@ -2198,7 +2228,9 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*GPUFindings_Idle)(nil),     // 24: muster.v1.GPUFindings.Idle
 	(*RequestMeta)(nil),          // 25: muster.v1.RequestMeta
 	(*Staleness)(nil),            // 26: muster.v1.Staleness
-	(*TimeAccount)(nil),          // 27: muster.v1.TimeAccount
+	(*ForecastStatus)(nil),       // 27: muster.v1.ForecastStatus
+	(*Forecast)(nil),             // 28: muster.v1.Forecast
+	(*TimeAccount)(nil),          // 29: muster.v1.TimeAccount
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
@@ -2211,21 +2243,23 @@ var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	25, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
 	25, // 8: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
 	14, // 9: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	27, // 10: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
-	24, // 11: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
-	15, // 12: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
-	15, // 13: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	15, // 14: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	26, // 15: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	19, // 16: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	19, // 17: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	19, // 18: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 19: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	27, // 10: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
+	28, // 11: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
+	29, // 12: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
+	24, // 13: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
+	15, // 14: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
+	15, // 15: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	15, // 16: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	26, // 17: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	19, // 18: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	19, // 19: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	19, // 20: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 21: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -2234,6 +2268,7 @@ func file_muster_v1_scheduler_proto_init() {
 		return
 	}
 	file_muster_v1_account_proto_init()
+	file_muster_v1_forecast_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_scheduler_proto_msgTypes[0].OneofWrappers = []any{}
 	file_muster_v1_scheduler_proto_msgTypes[21].OneofWrappers = []any{}

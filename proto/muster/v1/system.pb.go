@@ -3236,7 +3236,9 @@ type ExplainRequest struct {
 	// Read the state of this node, without the leader. It may be old.
 	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
 	// Omit the latest events.
-	OmitEvents    bool `protobuf:"varint,5,opt,name=omit_events,json=omitEvents,proto3" json:"omit_events,omitempty"`
+	OmitEvents bool `protobuf:"varint,5,opt,name=omit_events,json=omitEvents,proto3" json:"omit_events,omitempty"`
+	// Also ask for ExplainResponse.forecast. The leader computes forecasts only on request.
+	Forecast      bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3306,6 +3308,13 @@ func (x *ExplainRequest) GetOmitEvents() bool {
 	return false
 }
 
+func (x *ExplainRequest) GetForecast() bool {
+	if x != nil {
+		return x.Forecast
+	}
+	return false
+}
+
 // ExplainResponse explains the status of a world or a rank.
 type ExplainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3344,7 +3353,9 @@ type ExplainResponse struct {
 	// The one of `notes` that describes the world's turn in the queue. Only the leader has it.
 	QueueNote string `protobuf:"bytes,650,opt,name=queue_note,json=queueNote,proto3" json:"queue_note,omitempty"`
 	// With `queue_note`: the limit of its team or user that holds the world back, if any.
-	TeamLimit     string `protobuf:"bytes,651,opt,name=team_limit,json=teamLimit,proto3" json:"team_limit,omitempty"`
+	TeamLimit string `protobuf:"bytes,651,opt,name=team_limit,json=teamLimit,proto3" json:"team_limit,omitempty"`
+	// On request: when the waiting world will probably start; absent if that is unknown.
+	Forecast      *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3496,6 +3507,13 @@ func (x *ExplainResponse) GetTeamLimit() string {
 		return x.TeamLimit
 	}
 	return ""
+}
+
+func (x *ExplainResponse) GetForecast() *Forecast {
+	if x != nil {
+		return x.Forecast
+	}
+	return nil
 }
 
 // DueOrder is an order that is not confirmed.
@@ -4061,7 +4079,7 @@ var File_muster_v1_system_proto protoreflect.FileDescriptor
 
 const file_muster_v1_system_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"5\n" +
+	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x18muster/v1/forecast.proto\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\x9d\x04\n" +
@@ -4348,14 +4366,15 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\aoutcome\x18\x03 \x01(\tR\aoutcome\x12\x1a\n" +
 	"\baccepted\x18\x04 \x01(\bR\baccepted\x12%\n" +
 	"\x0eactors_stopped\x18\x05 \x01(\rR\ractorsStopped\x12%\n" +
-	"\x0eactors_aborted\x18\x06 \x01(\rR\ractorsAborted\"\x8c\x01\n" +
+	"\x0eactors_aborted\x18\x06 \x01(\rR\ractorsAborted\"\xa9\x01\n" +
 	"\x0eExplainRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x19\n" +
 	"\bone_rank\x18\x03 \x01(\bR\aoneRank\x12\x14\n" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x1f\n" +
 	"\vomit_events\x18\x05 \x01(\bR\n" +
-	"omitEvents\"\xe6\x04\n" +
+	"omitEvents\x12\x1b\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\"\x98\x05\n" +
 	"\x0fExplainResponse\x12*\n" +
 	"\x05world\x18\x01 \x01(\v2\x14.muster.v1.WorldViewR\x05world\x12\x18\n" +
 	"\amissing\x18\x02 \x01(\fR\amissing\x12#\n" +
@@ -4377,7 +4396,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\n" +
 	"queue_note\x18\x8a\x05 \x01(\tR\tqueueNote\x12\x1e\n" +
 	"\n" +
-	"team_limit\x18\x8b\x05 \x01(\tR\tteamLimit\"}\n" +
+	"team_limit\x18\x8b\x05 \x01(\tR\tteamLimit\x120\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\"}\n" +
 	"\bDueOrder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\"\n" +
 	"\x02to\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x02to\x12\x12\n" +
@@ -4502,7 +4522,8 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(*Exec)(nil),                        // 64: muster.v1.Exec
 	(Event_Kind)(0),                     // 65: muster.v1.Event.Kind
 	(*Event)(nil),                       // 66: muster.v1.Event
-	(Assignment_State)(0),               // 67: muster.v1.Assignment.State
+	(*Forecast)(nil),                    // 67: muster.v1.Forecast
+	(Assignment_State)(0),               // 68: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	4,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
@@ -4566,19 +4587,20 @@ var file_muster_v1_system_proto_depIdxs = []int32{
 	38, // 58: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
 	66, // 59: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
 	11, // 60: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	59, // 61: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	43, // 62: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	44, // 63: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	11, // 64: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	14, // 65: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	66, // 66: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	60, // 67: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	67, // 68: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	69, // [69:69] is the sub-list for method output_type
-	69, // [69:69] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	67, // 61: muster.v1.ExplainResponse.forecast:type_name -> muster.v1.Forecast
+	59, // 62: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	43, // 63: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	44, // 64: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	11, // 65: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	14, // 66: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	66, // 67: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	60, // 68: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	68, // 69: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	70, // [70:70] is the sub-list for method output_type
+	70, // [70:70] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }
@@ -4588,6 +4610,7 @@ func file_muster_v1_system_proto_init() {
 	}
 	file_muster_v1_account_proto_init()
 	file_muster_v1_collectives_proto_init()
+	file_muster_v1_forecast_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_system_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}

@@ -25,7 +25,7 @@ var File_muster_v1_job_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_service.proto\x12\tmuster.v1\x1a\x13muster/v1/job.proto\x1a\x1bmuster/v1/job_summary.proto2\xa7\x04\n" +
+	"\x1bmuster/v1/job_service.proto\x12\tmuster.v1\x1a\x13muster/v1/job.proto\x1a\x1bmuster/v1/job_summary.proto2\xf5\x04\n" +
 	"\n" +
 	"JobService\x12F\n" +
 	"\tSubmitJob\x12\x1b.muster.v1.SubmitJobRequest\x1a\x1c.muster.v1.SubmitJobResponse\x12F\n" +
@@ -34,7 +34,8 @@ const file_muster_v1_job_service_proto_rawDesc = "" +
 	"\x05Tasks\x12\x17.muster.v1.TasksRequest\x1a\x18.muster.v1.TasksResponse\x12L\n" +
 	"\vRoleAddress\x12\x1d.muster.v1.RoleAddressRequest\x1a\x1e.muster.v1.RoleAddressResponse\x12C\n" +
 	"\bListJobs\x12\x1a.muster.v1.ListJobsRequest\x1a\x1b.muster.v1.ListJobsResponse\x12@\n" +
-	"\aFindJob\x12\x19.muster.v1.FindJobRequest\x1a\x1a.muster.v1.FindJobResponse\x12?\n" +
+	"\aFindJob\x12\x19.muster.v1.FindJobRequest\x1a\x1a.muster.v1.FindJobResponse\x12L\n" +
+	"\vForecastJob\x12\x1d.muster.v1.ForecastJobRequest\x1a\x1e.muster.v1.ForecastJobResponse\x12?\n" +
 	"\x06Attend\x12\x18.muster.v1.AttendRequest\x1a\x19.muster.v1.AttendResponse0\x01B2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
 
 var file_muster_v1_job_service_proto_goTypes = []any{
@@ -45,15 +46,17 @@ var file_muster_v1_job_service_proto_goTypes = []any{
 	(*v1.RoleAddressRequest)(nil),  // 4: muster.v1.RoleAddressRequest
 	(*v1.ListJobsRequest)(nil),     // 5: muster.v1.ListJobsRequest
 	(*v1.FindJobRequest)(nil),      // 6: muster.v1.FindJobRequest
-	(*v1.AttendRequest)(nil),       // 7: muster.v1.AttendRequest
-	(*v1.SubmitJobResponse)(nil),   // 8: muster.v1.SubmitJobResponse
-	(*v1.ChangeJobResponse)(nil),   // 9: muster.v1.ChangeJobResponse
-	(*v1.JobsResponse)(nil),        // 10: muster.v1.JobsResponse
-	(*v1.TasksResponse)(nil),       // 11: muster.v1.TasksResponse
-	(*v1.RoleAddressResponse)(nil), // 12: muster.v1.RoleAddressResponse
-	(*v1.ListJobsResponse)(nil),    // 13: muster.v1.ListJobsResponse
-	(*v1.FindJobResponse)(nil),     // 14: muster.v1.FindJobResponse
-	(*v1.AttendResponse)(nil),      // 15: muster.v1.AttendResponse
+	(*v1.ForecastJobRequest)(nil),  // 7: muster.v1.ForecastJobRequest
+	(*v1.AttendRequest)(nil),       // 8: muster.v1.AttendRequest
+	(*v1.SubmitJobResponse)(nil),   // 9: muster.v1.SubmitJobResponse
+	(*v1.ChangeJobResponse)(nil),   // 10: muster.v1.ChangeJobResponse
+	(*v1.JobsResponse)(nil),        // 11: muster.v1.JobsResponse
+	(*v1.TasksResponse)(nil),       // 12: muster.v1.TasksResponse
+	(*v1.RoleAddressResponse)(nil), // 13: muster.v1.RoleAddressResponse
+	(*v1.ListJobsResponse)(nil),    // 14: muster.v1.ListJobsResponse
+	(*v1.FindJobResponse)(nil),     // 15: muster.v1.FindJobResponse
+	(*v1.ForecastJobResponse)(nil), // 16: muster.v1.ForecastJobResponse
+	(*v1.AttendResponse)(nil),      // 17: muster.v1.AttendResponse
 }
 var file_muster_v1_job_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobService.SubmitJob:input_type -> muster.v1.SubmitJobRequest
@@ -63,17 +66,19 @@ var file_muster_v1_job_service_proto_depIdxs = []int32{
 	4,  // 4: muster.v1.JobService.RoleAddress:input_type -> muster.v1.RoleAddressRequest
 	5,  // 5: muster.v1.JobService.ListJobs:input_type -> muster.v1.ListJobsRequest
 	6,  // 6: muster.v1.JobService.FindJob:input_type -> muster.v1.FindJobRequest
-	7,  // 7: muster.v1.JobService.Attend:input_type -> muster.v1.AttendRequest
-	8,  // 8: muster.v1.JobService.SubmitJob:output_type -> muster.v1.SubmitJobResponse
-	9,  // 9: muster.v1.JobService.ChangeJob:output_type -> muster.v1.ChangeJobResponse
-	10, // 10: muster.v1.JobService.Jobs:output_type -> muster.v1.JobsResponse
-	11, // 11: muster.v1.JobService.Tasks:output_type -> muster.v1.TasksResponse
-	12, // 12: muster.v1.JobService.RoleAddress:output_type -> muster.v1.RoleAddressResponse
-	13, // 13: muster.v1.JobService.ListJobs:output_type -> muster.v1.ListJobsResponse
-	14, // 14: muster.v1.JobService.FindJob:output_type -> muster.v1.FindJobResponse
-	15, // 15: muster.v1.JobService.Attend:output_type -> muster.v1.AttendResponse
-	8,  // [8:16] is the sub-list for method output_type
-	0,  // [0:8] is the sub-list for method input_type
+	7,  // 7: muster.v1.JobService.ForecastJob:input_type -> muster.v1.ForecastJobRequest
+	8,  // 8: muster.v1.JobService.Attend:input_type -> muster.v1.AttendRequest
+	9,  // 9: muster.v1.JobService.SubmitJob:output_type -> muster.v1.SubmitJobResponse
+	10, // 10: muster.v1.JobService.ChangeJob:output_type -> muster.v1.ChangeJobResponse
+	11, // 11: muster.v1.JobService.Jobs:output_type -> muster.v1.JobsResponse
+	12, // 12: muster.v1.JobService.Tasks:output_type -> muster.v1.TasksResponse
+	13, // 13: muster.v1.JobService.RoleAddress:output_type -> muster.v1.RoleAddressResponse
+	14, // 14: muster.v1.JobService.ListJobs:output_type -> muster.v1.ListJobsResponse
+	15, // 15: muster.v1.JobService.FindJob:output_type -> muster.v1.FindJobResponse
+	16, // 16: muster.v1.JobService.ForecastJob:output_type -> muster.v1.ForecastJobResponse
+	17, // 17: muster.v1.JobService.Attend:output_type -> muster.v1.AttendResponse
+	9,  // [9:18] is the sub-list for method output_type
+	0,  // [0:9] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

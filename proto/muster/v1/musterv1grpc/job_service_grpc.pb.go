@@ -27,6 +27,7 @@ const (
 	JobService_RoleAddress_FullMethodName = "/muster.v1.JobService/RoleAddress"
 	JobService_ListJobs_FullMethodName    = "/muster.v1.JobService/ListJobs"
 	JobService_FindJob_FullMethodName     = "/muster.v1.JobService/FindJob"
+	JobService_ForecastJob_FullMethodName = "/muster.v1.JobService/ForecastJob"
 	JobService_Attend_FullMethodName      = "/muster.v1.JobService/Attend"
 )
 
@@ -51,6 +52,8 @@ type JobServiceClient interface {
 	ListJobs(ctx context.Context, in *v1.ListJobsRequest, opts ...grpc.CallOption) (*v1.ListJobsResponse, error)
 	// FindJob returns the job that a name means.
 	FindJob(ctx context.Context, in *v1.FindJobRequest, opts ...grpc.CallOption) (*v1.FindJobResponse, error)
+	// ForecastJob returns when a job would start, without creating it.
+	ForecastJob(ctx context.Context, in *v1.ForecastJobRequest, opts ...grpc.CallOption) (*v1.ForecastJobResponse, error)
 	// Attend holds the lease that WorldSpec.lease and ExecStart.lease name. Only the leader serves
 	// it. The lease ends a minute after the last such call, or within seconds if that has hung up.
 	// Each new leader grants a new minute.
@@ -135,6 +138,16 @@ func (c *jobServiceClient) FindJob(ctx context.Context, in *v1.FindJobRequest, o
 	return out, nil
 }
 
+func (c *jobServiceClient) ForecastJob(ctx context.Context, in *v1.ForecastJobRequest, opts ...grpc.CallOption) (*v1.ForecastJobResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.ForecastJobResponse)
+	err := c.cc.Invoke(ctx, JobService_ForecastJob_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *jobServiceClient) Attend(ctx context.Context, in *v1.AttendRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.AttendResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &JobService_ServiceDesc.Streams[0], JobService_Attend_FullMethodName, cOpts...)
@@ -175,6 +188,8 @@ type JobServiceServer interface {
 	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
 	// FindJob returns the job that a name means.
 	FindJob(context.Context, *v1.FindJobRequest) (*v1.FindJobResponse, error)
+	// ForecastJob returns when a job would start, without creating it.
+	ForecastJob(context.Context, *v1.ForecastJobRequest) (*v1.ForecastJobResponse, error)
 	// Attend holds the lease that WorldSpec.lease and ExecStart.lease name. Only the leader serves
 	// it. The lease ends a minute after the last such call, or within seconds if that has hung up.
 	// Each new leader grants a new minute.
@@ -209,6 +224,9 @@ func (UnimplementedJobServiceServer) ListJobs(context.Context, *v1.ListJobsReque
 }
 func (UnimplementedJobServiceServer) FindJob(context.Context, *v1.FindJobRequest) (*v1.FindJobResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FindJob not implemented")
+}
+func (UnimplementedJobServiceServer) ForecastJob(context.Context, *v1.ForecastJobRequest) (*v1.ForecastJobResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ForecastJob not implemented")
 }
 func (UnimplementedJobServiceServer) Attend(*v1.AttendRequest, grpc.ServerStreamingServer[v1.AttendResponse]) error {
 	return status.Error(codes.Unimplemented, "method Attend not implemented")
@@ -360,6 +378,24 @@ func _JobService_FindJob_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _JobService_ForecastJob_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.ForecastJobRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).ForecastJob(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_ForecastJob_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).ForecastJob(ctx, req.(*v1.ForecastJobRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _JobService_Attend_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(v1.AttendRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -405,6 +441,10 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FindJob",
 			Handler:    _JobService_FindJob_Handler,
+		},
+		{
+			MethodName: "ForecastJob",
+			Handler:    _JobService_ForecastJob_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
