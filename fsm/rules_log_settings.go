@@ -188,7 +188,7 @@ const (
 	SettingSwitch // 0 or 1
 	SettingURL    // text, may be empty
 	SettingList   // addresses with commas between them; empty stands for any
-	SettingKeys   // keys of labels, or Xids, with commas between them; empty stands for none
+	SettingKeys   // keys of labels, Xids or a partition, with commas; empty stands for none
 	SettingChoice // DevicesBySlot or DevicesAll
 	SettingSize   // bytes
 )
@@ -221,8 +221,9 @@ type settingRow struct {
 }
 
 const (
-	evictionTimeoutSetting = "eviction-timeout"
-	orphanStopSetting      = "orphan-stop"
+	evictionTimeoutSetting  = "eviction-timeout"
+	orphanStopSetting       = "orphan-stop"
+	defaultPartitionSetting = "default-partition"
 )
 
 // timeoutRows has the settings that a world may override, and the grace, which must agree with
@@ -328,6 +329,9 @@ var settingRows = slices.Concat(timeoutRows, []settingRow{{
 }, {
 	name: xidClassesSetting, since: gpusFail, listKind: SettingKeys,
 	list: func(s *musterv1.Settings) *string { return &s.XidClasses },
+}, {
+	name: defaultPartitionSetting, since: partitionsHaveDefault, listKind: SettingKeys,
+	list: func(s *musterv1.Settings) *string { return &s.DefaultPartition },
 }})
 
 // kind returns the kind of the setting's value.
@@ -569,11 +573,24 @@ func checkSettingList(setting Setting) error {
 	case name == xidClassesSetting:
 		_, err := parseXidClasses(list)
 		return err
+	case name == defaultPartitionSetting:
+		return checkDefaultPartition(list)
 	case setting.Kind == SettingChoice && list != DevicesBySlot && list != DevicesAll:
 		return fmt.Errorf("%s %+.80q: use %s or %s", name, list, DevicesBySlot, DevicesAll)
 	case setting.Kind == SettingKeys && !areTopologyKeys(strings.Split(list, ",")):
 		return fmt.Errorf("%s %+.80q: name up to %d keys of labels, each once and the widest first, such as zone,rack",
 			name, list, maxTopologyLevels)
+	}
+	return nil
+}
+
+// checkDefaultPartition returns an error unless a text can be the name of one partition.
+func checkDefaultPartition(partition string) error {
+	const maxBytes = 255
+	isForbidden := func(r rune) bool { return r <= ' ' || strings.ContainsRune(",=*", r) }
+	if len(partition) > maxBytes || strings.ContainsFunc(partition, isForbidden) {
+		return fmt.Errorf("%s %+.80q: name one partition of at most %d bytes, such as gpu, or none",
+			defaultPartitionSetting, partition, maxBytes)
 	}
 	return nil
 }

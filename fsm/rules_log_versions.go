@@ -86,6 +86,8 @@ const (
 	startedWorldsHaveNoStartTimeout = version7
 	// Before, again undid the updates of a world that had dependencies.
 	againKeepsUpdates = version7
+	// Before, there was no setting default-partition.
+	partitionsHaveDefault = version7
 )
 
 // The gates of version 6, which is released and closed.

@@ -86,8 +86,11 @@ func rangeOf(t *testing.T, s fsm.Setting) string {
 	case fsm.SettingList:
 		return "a comma-separated list, any, or none"
 	case fsm.SettingKeys:
-		if s.Name == "xid-classes" {
+		switch s.Name {
+		case "xid-classes":
 			return "comma-separated pairs, or none"
+		case "default-partition":
+			return "one partition, or none"
 		}
 		return "up to 8 comma-separated keys, or none"
 	case fsm.SettingChoice:

@@ -209,9 +209,12 @@ type Settings struct {
 	// How long a world waits until its age counts instead of fair share; 0 = 24 hours.
 	PromoteAfterNs int64 `protobuf:"varint,380,opt,name=promote_after_ns,json=promoteAfterNs,proto3" json:"promote_after_ns,omitempty"`
 	// Xids with another class than the built-in one, such as "109=reset,74=application".
-	XidClasses    string `protobuf:"bytes,311,opt,name=xid_classes,json=xidClasses,proto3" json:"xid_classes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	XidClasses string `protobuf:"bytes,311,opt,name=xid_classes,json=xidClasses,proto3" json:"xid_classes,omitempty"`
+	// The partition of the jobs of sbatch, salloc and srun that name none, at most 255 bytes. Those
+	// commands apply it, and the servers only store it. Empty = such jobs run on any host.
+	DefaultPartition string `protobuf:"bytes,780,opt,name=default_partition,json=defaultPartition,proto3" json:"default_partition,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -436,6 +439,13 @@ func (x *Settings) GetPromoteAfterNs() int64 {
 func (x *Settings) GetXidClasses() string {
 	if x != nil {
 		return x.XidClasses
+	}
+	return ""
+}
+
+func (x *Settings) GetDefaultPartition() string {
+	if x != nil {
+		return x.DefaultPartition
 	}
 	return ""
 }
@@ -2832,7 +2842,7 @@ var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xb3\b\n" +
+	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xe1\b\n" +
 	"\bSettings\x12/\n" +
 	"\btimeouts\x18\x01 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x19\n" +
 	"\bgrace_ns\x18\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
@@ -2867,7 +2877,8 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"maxGraceNs\x88\x01\x01\x12)\n" +
 	"\x10promote_after_ns\x18\xfc\x02 \x01(\x03R\x0epromoteAfterNs\x12 \n" +
 	"\vxid_classes\x18\xb7\x02 \x01(\tR\n" +
-	"xidClassesB\x0f\n" +
+	"xidClasses\x12,\n" +
+	"\x11default_partition\x18\x8c\x06 \x01(\tR\x10defaultPartitionB\x0f\n" +
 	"\r_max_grace_ns\"\x13\n" +
 	"\x11FindLeaderRequest\"l\n" +
 	"\x12FindLeaderResponse\x12-\n" +

@@ -49,6 +49,8 @@ var settingUsage = map[string]string{
 		"the classes are unknown, ignore, application, reset, reboot and repair",
 	"upload-limit": "maximum total size of the files in one uploaded directory",
 	"upload-space": "disk space for all compressed uploads on each server; a team can use at most as much as remains free",
+
+	"default-partition": "partition for jobs of sbatch, salloc and srun that do not specify --partition, or none to run them on any host",
 }
 
 // settingFlag is the flag of one cluster setting.
