@@ -56,6 +56,8 @@ func refuseVersion5() *musterv1.Outcome {
 
 // The gates of version 7, which is open.
 const (
+	// Before, no host could vouch for a Unix user, and a forgotten identity left no bar.
+	hostsVouchForUsers = version7
 	// Before, a rank never started if place 0 had completed, and its host then got a new agent.
 	replacedMastersKeepPort = version7
 	// Before, a missing user or directory failed a world even on a machine that had just started.

@@ -1142,7 +1142,17 @@ class Caller(Message):
     rank: b.int
     address: b.str
     browser: b.bytes
-    def __init__(_self, *, kind: b.int | None = ..., name: b.str | None = ..., serial: b.int | None = ..., rank: b.int | None = ..., address: b.str | None = ..., browser: b.bytes | None = ...) -> None: ...
+    unix_login: UnixLogin
+    def __init__(_self, *, kind: b.int | None = ..., name: b.str | None = ..., serial: b.int | None = ..., rank: b.int | None = ..., address: b.str | None = ..., browser: b.bytes | None = ..., unix_login: UnixLogin | None = ...) -> None: ...
+
+class UnixLogin(Message):
+    group: b.str
+    voucher: b.str
+    machine: b.str
+    number: b.int
+    until_ns: b.int
+    until_unix_ms: b.int
+    def __init__(_self, *, group: b.str | None = ..., voucher: b.str | None = ..., machine: b.str | None = ..., number: b.int | None = ..., until_ns: b.int | None = ..., until_unix_ms: b.int | None = ...) -> None: ...
 
 class Grant(Message):
     Role: _Enum
@@ -1156,7 +1166,8 @@ class Grant(Message):
     team: b.str
     world: b.str
     unix_user: b.str
-    def __init__(_self, *, role: b.int | None = ..., team: b.str | None = ..., world: b.str | None = ..., unix_user: b.str | None = ...) -> None: ...
+    logins: b.bool
+    def __init__(_self, *, role: b.int | None = ..., team: b.str | None = ..., world: b.str | None = ..., unix_user: b.str | None = ..., logins: b.bool | None = ...) -> None: ...
 
 class Credential(Message):
     hash: b.bytes
@@ -1178,7 +1189,9 @@ class AccessRecord(Message):
     lasting: b.bool
     host: b.str
     until_unix_ms: b.int
-    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., credential: Credential | None = ..., invitation: Invitation | None = ..., certificate: b.str | None = ..., fingerprint: b.str | None = ..., until_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., invited_by: t.Iterable[b.str] | None = ..., revoked_by: b.str | None = ..., revoked: b.int | None = ..., lasting: b.bool | None = ..., host: b.str | None = ..., until_unix_ms: b.int | None = ...) -> None: ...
+    login_serial: b.int
+    bar_lifted: b.bool
+    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., credential: Credential | None = ..., invitation: Invitation | None = ..., certificate: b.str | None = ..., fingerprint: b.str | None = ..., until_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., invited_by: t.Iterable[b.str] | None = ..., revoked_by: b.str | None = ..., revoked: b.int | None = ..., lasting: b.bool | None = ..., host: b.str | None = ..., until_unix_ms: b.int | None = ..., login_serial: b.int | None = ..., bar_lifted: b.bool | None = ...) -> None: ...
 
 class Invitation(Message):
     credential: Credential
@@ -1207,7 +1220,8 @@ class InviteRequest(Request[InviteResponse]):
     token_hash: b.bytes
     certificate: b.str
     no_unix_user: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., grant: Grant | None = ..., ttl_ns: b.int | None = ..., invitation_hash: b.bytes | None = ..., uses: b.int | None = ..., token_hash: b.bytes | None = ..., certificate: b.str | None = ..., no_unix_user: b.bool | None = ...) -> None: ...
+    no_logins: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., grant: Grant | None = ..., ttl_ns: b.int | None = ..., invitation_hash: b.bytes | None = ..., uses: b.int | None = ..., token_hash: b.bytes | None = ..., certificate: b.str | None = ..., no_unix_user: b.bool | None = ..., no_logins: b.bool | None = ...) -> None: ...
 
 class InviteResponse(Message):
     fingerprint: b.str
@@ -1235,7 +1249,9 @@ class ListResponse(Message):
     identities: t.MutableSequence[Identity]
     next_page_token: b.str
     clock_ns: b.int
-    def __init__(_self, *, identities: t.Iterable[Identity] | None = ..., next_page_token: b.str | None = ..., clock_ns: b.int | None = ...) -> None: ...
+    group_rules: t.MutableSequence[GroupRule]
+    bars: t.MutableSequence[UnixBar]
+    def __init__(_self, *, identities: t.Iterable[Identity] | None = ..., next_page_token: b.str | None = ..., clock_ns: b.int | None = ..., group_rules: t.Iterable[GroupRule] | None = ..., bars: t.Iterable[UnixBar] | None = ...) -> None: ...
 
 class Identity(Message):
     record: AccessRecord
@@ -1272,7 +1288,11 @@ class WhoAmIResponse(Message):
     owner: b.str
     may_create_worlds: b.bool
     mail_domains: t.MutableSequence[b.str]
-    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ..., may_change_worlds: b.bool | None = ..., may_read_output: b.bool | None = ..., may_schedule_hosts: b.bool | None = ..., may_change_cluster: b.bool | None = ..., owner: b.str | None = ..., may_create_worlds: b.bool | None = ..., mail_domains: t.Iterable[b.str] | None = ...) -> None: ...
+    unix_login: UnixLogin
+    may_vouch: b.bool
+    fingerprint: b.str
+    ask_again_ns: b.int
+    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ..., may_change_worlds: b.bool | None = ..., may_read_output: b.bool | None = ..., may_schedule_hosts: b.bool | None = ..., may_change_cluster: b.bool | None = ..., owner: b.str | None = ..., may_create_worlds: b.bool | None = ..., mail_domains: t.Iterable[b.str] | None = ..., unix_login: UnixLogin | None = ..., may_vouch: b.bool | None = ..., fingerprint: b.str | None = ..., ask_again_ns: b.int | None = ...) -> None: ...
 
 class SecureRequest(Request[SecureResponse]):
     anyway: b.bool
@@ -1323,6 +1343,46 @@ class CloseBrowserRequest(Request[CloseBrowserResponse]):
 
 class CloseBrowserResponse(Message):
     def __init__(_self) -> None: ...
+
+class GroupRule(Message):
+    group: b.str
+    role: b.int
+    team: b.str
+    created: b.int
+    def __init__(_self, *, group: b.str | None = ..., role: b.int | None = ..., team: b.str | None = ..., created: b.int | None = ...) -> None: ...
+
+class UnixBar(Message):
+    unix_user: b.str
+    identity: b.str
+    team: b.str
+    revoked_by: b.str
+    def __init__(_self, *, unix_user: b.str | None = ..., identity: b.str | None = ..., team: b.str | None = ..., revoked_by: b.str | None = ...) -> None: ...
+
+class SetGroupRuleRequest(Request[SetGroupRuleResponse]):
+    meta: RequestMeta
+    group: b.str
+    role: b.int
+    team: b.str
+    remove: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., group: b.str | None = ..., role: b.int | None = ..., team: b.str | None = ..., remove: b.bool | None = ...) -> None: ...
+
+class SetGroupRuleResponse(Message):
+    number: b.int
+    def __init__(_self, *, number: b.int | None = ...) -> None: ...
+
+class VouchRequest(Request[VouchResponse]):
+    unix_user: b.str
+    groups: t.MutableSequence[b.str]
+    machine: b.str
+    lifetime_ns: b.int
+    def __init__(_self, *, unix_user: b.str | None = ..., groups: t.Iterable[b.str] | None = ..., machine: b.str | None = ..., lifetime_ns: b.int | None = ...) -> None: ...
+
+class VouchResponse(Message):
+    token: b.str
+    lifetime_ns: b.int
+    name: b.str
+    authority: b.str
+    def __init__(_self, *, token: b.str | None = ..., lifetime_ns: b.int | None = ..., name: b.str | None = ..., authority: b.str | None = ...) -> None: ...
 
 class FindArchiveRequest(Request[FindArchiveResponse]):
     hash: b.bytes

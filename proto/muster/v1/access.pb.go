@@ -148,7 +148,7 @@ func (x Grant_Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Grant_Role.Descriptor instead.
 func (Grant_Role) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{1, 0}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{2, 0}
 }
 
 // Caller is the sender of a request, as the first server has verified it. It holds no rights: the
@@ -166,7 +166,9 @@ type Caller struct {
 	// IP address of the connection.
 	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	// Hash of the session or ticket through which root or an identity calls; empty = none.
-	Browser       []byte `protobuf:"bytes,6,opt,name=browser,proto3" json:"browser,omitempty"`
+	Browser []byte `protobuf:"bytes,6,opt,name=browser,proto3" json:"browser,omitempty"`
+	// Set if a host has vouched for this identity. `serial` is then AccessRecord.login_serial.
+	UnixLogin     *UnixLogin `protobuf:"bytes,761,opt,name=unix_login,json=unixLogin,proto3" json:"unix_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +245,105 @@ func (x *Caller) GetBrowser() []byte {
 	return nil
 }
 
+func (x *Caller) GetUnixLogin() *UnixLogin {
+	if x != nil {
+		return x.UnixLogin
+	}
+	return nil
+}
+
+// UnixLogin describes the token that a host has obtained for one of its Unix users.
+type UnixLogin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Unix group whose rule has admitted the user.
+	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// The identity of the host; empty if it has the cluster's secret.
+	Voucher string `protobuf:"bytes,2,opt,name=voucher,proto3" json:"voucher,omitempty"`
+	// Name of the host, for display.
+	Machine string `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"`
+	// The state's number when the token was made.
+	Number uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	// Cluster clock at which the token expires at the latest, nanoseconds. Servers check the expiry
+	// when a call arrives, and the state does not.
+	UntilNs int64 `protobuf:"varint,5,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	// As AccessRecord.until_unix_ms.
+	UntilUnixMs   int64 `protobuf:"varint,6,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnixLogin) Reset() {
+	*x = UnixLogin{}
+	mi := &file_muster_v1_access_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnixLogin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnixLogin) ProtoMessage() {}
+
+func (x *UnixLogin) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnixLogin.ProtoReflect.Descriptor instead.
+func (*UnixLogin) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UnixLogin) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *UnixLogin) GetVoucher() string {
+	if x != nil {
+		return x.Voucher
+	}
+	return ""
+}
+
+func (x *UnixLogin) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *UnixLogin) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *UnixLogin) GetUntilNs() int64 {
+	if x != nil {
+		return x.UntilNs
+	}
+	return 0
+}
+
+func (x *UnixLogin) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
 // Grant is the rights of an identity.
 type Grant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -255,14 +356,17 @@ type Grant struct {
 	// ROLE_USER and ROLE_OPERATOR only: the Unix user that runs the programs of its worlds; empty =
 	// the one that the agent of each host uses. Only an operator without a team may set it, or
 	// invite an identity again that has one. A new one ends the present token of the identity.
-	UnixUser      string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// ROLE_HOST only: it may vouch for its Unix users. Only an operator without a team may set it, or
+	// invite an identity again that has it.
+	Logins        bool `protobuf:"varint,761,opt,name=logins,proto3" json:"logins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_muster_v1_access_proto_msgTypes[1]
+	mi := &file_muster_v1_access_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -274,7 +378,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[1]
+	mi := &file_muster_v1_access_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +391,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{1}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Grant) GetRole() Grant_Role {
@@ -318,6 +422,13 @@ func (x *Grant) GetUnixUser() string {
 	return ""
 }
 
+func (x *Grant) GetLogins() bool {
+	if x != nil {
+		return x.Logins
+	}
+	return false
+}
+
 // Credential is what the state stores of a token, an invitation or a certificate.
 type Credential struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -331,7 +442,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_muster_v1_access_proto_msgTypes[2]
+	mi := &file_muster_v1_access_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -343,7 +454,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[2]
+	mi := &file_muster_v1_access_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -356,7 +467,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Credential) GetHash() []byte {
@@ -407,14 +518,18 @@ type AccessRecord struct {
 	Host string `protobuf:"bytes,13,opt,name=host,proto3" json:"host,omitempty"`
 	// Unix milliseconds at which it expires by the wall clock of the leader; 0 without until_ns, and
 	// under rules of version 1. The sessions of its members last until until_ns.
-	UntilUnixMs   int64 `protobuf:"varint,14,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	UntilUnixMs int64 `protobuf:"varint,14,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	// Number of the state at the first Unix login with its present Unix user; 0 before that.
+	LoginSerial uint64 `protobuf:"varint,761,opt,name=login_serial,json=loginSerial,proto3" json:"login_serial,omitempty"`
+	// It has ended, but an administrator has added its Unix user again since.
+	BarLifted     bool `protobuf:"varint,762,opt,name=bar_lifted,json=barLifted,proto3" json:"bar_lifted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AccessRecord) Reset() {
 	*x = AccessRecord{}
-	mi := &file_muster_v1_access_proto_msgTypes[3]
+	mi := &file_muster_v1_access_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -426,7 +541,7 @@ func (x *AccessRecord) String() string {
 func (*AccessRecord) ProtoMessage() {}
 
 func (x *AccessRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[3]
+	mi := &file_muster_v1_access_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -439,7 +554,7 @@ func (x *AccessRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRecord.ProtoReflect.Descriptor instead.
 func (*AccessRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AccessRecord) GetName() string {
@@ -540,6 +655,20 @@ func (x *AccessRecord) GetUntilUnixMs() int64 {
 	return 0
 }
 
+func (x *AccessRecord) GetLoginSerial() uint64 {
+	if x != nil {
+		return x.LoginSerial
+	}
+	return 0
+}
+
+func (x *AccessRecord) GetBarLifted() bool {
+	if x != nil {
+		return x.BarLifted
+	}
+	return false
+}
+
 // Invitation lets callers register tokens of their own.
 type Invitation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -561,7 +690,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_muster_v1_access_proto_msgTypes[4]
+	mi := &file_muster_v1_access_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -573,7 +702,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[4]
+	mi := &file_muster_v1_access_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -586,7 +715,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Invitation) GetCredential() *Credential {
@@ -650,7 +779,7 @@ type Security struct {
 
 func (x *Security) Reset() {
 	*x = Security{}
-	mi := &file_muster_v1_access_proto_msgTypes[5]
+	mi := &file_muster_v1_access_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -662,7 +791,7 @@ func (x *Security) String() string {
 func (*Security) ProtoMessage() {}
 
 func (x *Security) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[5]
+	mi := &file_muster_v1_access_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -675,7 +804,7 @@ func (x *Security) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Security.ProtoReflect.Descriptor instead.
 func (*Security) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Security) GetSecured() bool {
@@ -736,14 +865,16 @@ type InviteRequest struct {
 	// The only URI name of certificates that prove this identity.
 	Certificate string `protobuf:"bytes,8,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// Remove the Unix user of the identity. Otherwise it keeps that unless the grant names another.
-	NoUnixUser    bool `protobuf:"varint,260,opt,name=no_unix_user,json=noUnixUser,proto3" json:"no_unix_user,omitempty"`
+	NoUnixUser bool `protobuf:"varint,260,opt,name=no_unix_user,json=noUnixUser,proto3" json:"no_unix_user,omitempty"`
+	// Withdraw Grant.logins. Otherwise a host keeps that right.
+	NoLogins      bool `protobuf:"varint,761,opt,name=no_logins,json=noLogins,proto3" json:"no_logins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InviteRequest) Reset() {
 	*x = InviteRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[6]
+	mi := &file_muster_v1_access_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +886,7 @@ func (x *InviteRequest) String() string {
 func (*InviteRequest) ProtoMessage() {}
 
 func (x *InviteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[6]
+	mi := &file_muster_v1_access_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +899,7 @@ func (x *InviteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteRequest.ProtoReflect.Descriptor instead.
 func (*InviteRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *InviteRequest) GetMeta() *RequestMeta {
@@ -834,6 +965,13 @@ func (x *InviteRequest) GetNoUnixUser() bool {
 	return false
 }
 
+func (x *InviteRequest) GetNoLogins() bool {
+	if x != nil {
+		return x.NoLogins
+	}
+	return false
+}
+
 // InviteResponse confirms an identity.
 type InviteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -847,7 +985,7 @@ type InviteResponse struct {
 
 func (x *InviteResponse) Reset() {
 	*x = InviteResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[7]
+	mi := &file_muster_v1_access_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -859,7 +997,7 @@ func (x *InviteResponse) String() string {
 func (*InviteResponse) ProtoMessage() {}
 
 func (x *InviteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[7]
+	mi := &file_muster_v1_access_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -872,7 +1010,7 @@ func (x *InviteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteResponse.ProtoReflect.Descriptor instead.
 func (*InviteResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *InviteResponse) GetFingerprint() string {
@@ -904,7 +1042,7 @@ type TakeRequest struct {
 
 func (x *TakeRequest) Reset() {
 	*x = TakeRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[8]
+	mi := &file_muster_v1_access_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1054,7 @@ func (x *TakeRequest) String() string {
 func (*TakeRequest) ProtoMessage() {}
 
 func (x *TakeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[8]
+	mi := &file_muster_v1_access_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1067,7 @@ func (x *TakeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeRequest.ProtoReflect.Descriptor instead.
 func (*TakeRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TakeRequest) GetTokenHash() []byte {
@@ -963,7 +1101,7 @@ type TakeResponse struct {
 
 func (x *TakeResponse) Reset() {
 	*x = TakeResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[9]
+	mi := &file_muster_v1_access_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1113,7 @@ func (x *TakeResponse) String() string {
 func (*TakeResponse) ProtoMessage() {}
 
 func (x *TakeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[9]
+	mi := &file_muster_v1_access_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1126,7 @@ func (x *TakeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeResponse.ProtoReflect.Descriptor instead.
 func (*TakeResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TakeResponse) GetName() string {
@@ -1032,7 +1170,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[10]
+	mi := &file_muster_v1_access_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +1182,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[10]
+	mi := &file_muster_v1_access_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +1195,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListRequest) GetPageToken() string {
@@ -1082,14 +1220,18 @@ type ListResponse struct {
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// Cluster clock, nanoseconds.
-	ClockNs       int64 `protobuf:"varint,3,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"`
+	ClockNs int64 `protobuf:"varint,3,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"`
+	// On the last page: the rules of the caller's team, or all. The first that matches a user wins.
+	GroupRules []*GroupRule `protobuf:"bytes,761,rep,name=group_rules,json=groupRules,proto3" json:"group_rules,omitempty"`
+	// On the last page: Unix users of those teams who cannot log in, by name; at most 1,000.
+	Bars          []*UnixBar `protobuf:"bytes,762,rep,name=bars,proto3" json:"bars,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[11]
+	mi := &file_muster_v1_access_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1243,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[11]
+	mi := &file_muster_v1_access_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1256,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListResponse) GetIdentities() []*Identity {
@@ -1138,6 +1280,20 @@ func (x *ListResponse) GetClockNs() int64 {
 	return 0
 }
 
+func (x *ListResponse) GetGroupRules() []*GroupRule {
+	if x != nil {
+		return x.GroupRules
+	}
+	return nil
+}
+
+func (x *ListResponse) GetBars() []*UnixBar {
+	if x != nil {
+		return x.Bars
+	}
+	return nil
+}
+
 // Identity is an AccessRecord and its last use. A node forgets uses when it restarts.
 type Identity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1155,7 +1311,7 @@ type Identity struct {
 
 func (x *Identity) Reset() {
 	*x = Identity{}
-	mi := &file_muster_v1_access_proto_msgTypes[12]
+	mi := &file_muster_v1_access_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1323,7 @@ func (x *Identity) String() string {
 func (*Identity) ProtoMessage() {}
 
 func (x *Identity) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[12]
+	mi := &file_muster_v1_access_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1336,7 @@ func (x *Identity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Identity.ProtoReflect.Descriptor instead.
 func (*Identity) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Identity) GetRecord() *AccessRecord {
@@ -1226,7 +1382,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[13]
+	mi := &file_muster_v1_access_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1394,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[13]
+	mi := &file_muster_v1_access_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1407,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RevokeRequest) GetMeta() *RequestMeta {
@@ -1294,7 +1450,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[14]
+	mi := &file_muster_v1_access_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1462,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[14]
+	mi := &file_muster_v1_access_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1319,7 +1475,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RevokeResponse) GetRevoked() uint32 {
@@ -1366,7 +1522,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[15]
+	mi := &file_muster_v1_access_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1534,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[15]
+	mi := &file_muster_v1_access_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1547,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{16}
 }
 
 // WhoAmIResponse describes the caller.
@@ -1416,14 +1572,22 @@ type WhoAmIResponse struct {
 	// Whether it may create worlds, and change its own.
 	MayCreateWorlds bool `protobuf:"varint,261,opt,name=may_create_worlds,json=mayCreateWorlds,proto3" json:"may_create_worlds,omitempty"`
 	// The domains to which this server sends the mail of jobs; empty if it sends no mail.
-	MailDomains   []string `protobuf:"bytes,600,rep,name=mail_domains,json=mailDomains,proto3" json:"mail_domains,omitempty"`
+	MailDomains []string `protobuf:"bytes,600,rep,name=mail_domains,json=mailDomains,proto3" json:"mail_domains,omitempty"`
+	// Set if the caller's identity comes from a Unix login.
+	UnixLogin *UnixLogin `protobuf:"bytes,761,opt,name=unix_login,json=unixLogin,proto3" json:"unix_login,omitempty"`
+	// Whether it may send a VouchRequest, and a group rule exists that it can use.
+	MayVouch bool `protobuf:"varint,762,opt,name=may_vouch,json=mayVouch,proto3" json:"may_vouch,omitempty"`
+	// Fingerprint of the secret in use; empty if there is none.
+	Fingerprint string `protobuf:"bytes,763,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// When an agent should ask again for `may_vouch`, in nanoseconds. It grows with the pool.
+	AskAgainNs    int64 `protobuf:"varint,764,opt,name=ask_again_ns,json=askAgainNs,proto3" json:"ask_again_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[16]
+	mi := &file_muster_v1_access_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1599,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[16]
+	mi := &file_muster_v1_access_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1612,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *WhoAmIResponse) GetName() string {
@@ -1521,6 +1685,34 @@ func (x *WhoAmIResponse) GetMailDomains() []string {
 	return nil
 }
 
+func (x *WhoAmIResponse) GetUnixLogin() *UnixLogin {
+	if x != nil {
+		return x.UnixLogin
+	}
+	return nil
+}
+
+func (x *WhoAmIResponse) GetMayVouch() bool {
+	if x != nil {
+		return x.MayVouch
+	}
+	return false
+}
+
+func (x *WhoAmIResponse) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetAskAgainNs() int64 {
+	if x != nil {
+		return x.AskAgainNs
+	}
+	return 0
+}
+
 // SecureRequest ends plain connections. A retry changes nothing.
 type SecureRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1534,7 +1726,7 @@ type SecureRequest struct {
 
 func (x *SecureRequest) Reset() {
 	*x = SecureRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[17]
+	mi := &file_muster_v1_access_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1738,7 @@ func (x *SecureRequest) String() string {
 func (*SecureRequest) ProtoMessage() {}
 
 func (x *SecureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[17]
+	mi := &file_muster_v1_access_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1751,7 @@ func (x *SecureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecureRequest.ProtoReflect.Descriptor instead.
 func (*SecureRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SecureRequest) GetAnyway() bool {
@@ -1587,7 +1779,7 @@ type SecureResponse struct {
 
 func (x *SecureResponse) Reset() {
 	*x = SecureResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[18]
+	mi := &file_muster_v1_access_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1791,7 @@ func (x *SecureResponse) String() string {
 func (*SecureResponse) ProtoMessage() {}
 
 func (x *SecureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[18]
+	mi := &file_muster_v1_access_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1804,7 @@ func (x *SecureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecureResponse.ProtoReflect.Descriptor instead.
 func (*SecureResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SecureResponse) GetSecurity() *Security {
@@ -1633,7 +1825,7 @@ type RotateRequest struct {
 
 func (x *RotateRequest) Reset() {
 	*x = RotateRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[19]
+	mi := &file_muster_v1_access_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1645,7 +1837,7 @@ func (x *RotateRequest) String() string {
 func (*RotateRequest) ProtoMessage() {}
 
 func (x *RotateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[19]
+	mi := &file_muster_v1_access_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1658,7 +1850,7 @@ func (x *RotateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateRequest.ProtoReflect.Descriptor instead.
 func (*RotateRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RotateRequest) GetFingerprint() string {
@@ -1679,7 +1871,7 @@ type RotateResponse struct {
 
 func (x *RotateResponse) Reset() {
 	*x = RotateResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[20]
+	mi := &file_muster_v1_access_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +1883,7 @@ func (x *RotateResponse) String() string {
 func (*RotateResponse) ProtoMessage() {}
 
 func (x *RotateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[20]
+	mi := &file_muster_v1_access_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1704,7 +1896,7 @@ func (x *RotateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateResponse.ProtoReflect.Descriptor instead.
 func (*RotateResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RotateResponse) GetSecurity() *Security {
@@ -1725,7 +1917,7 @@ type RetireRequest struct {
 
 func (x *RetireRequest) Reset() {
 	*x = RetireRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[21]
+	mi := &file_muster_v1_access_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1929,7 @@ func (x *RetireRequest) String() string {
 func (*RetireRequest) ProtoMessage() {}
 
 func (x *RetireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[21]
+	mi := &file_muster_v1_access_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1942,7 @@ func (x *RetireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireRequest.ProtoReflect.Descriptor instead.
 func (*RetireRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RetireRequest) GetAnyway() bool {
@@ -1771,7 +1963,7 @@ type RetireResponse struct {
 
 func (x *RetireResponse) Reset() {
 	*x = RetireResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[22]
+	mi := &file_muster_v1_access_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1975,7 @@ func (x *RetireResponse) String() string {
 func (*RetireResponse) ProtoMessage() {}
 
 func (x *RetireResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[22]
+	mi := &file_muster_v1_access_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1988,7 @@ func (x *RetireResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireResponse.ProtoReflect.Descriptor instead.
 func (*RetireResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RetireResponse) GetSecurity() *Security {
@@ -1829,7 +2021,7 @@ type BrowserRecord struct {
 
 func (x *BrowserRecord) Reset() {
 	*x = BrowserRecord{}
-	mi := &file_muster_v1_access_proto_msgTypes[23]
+	mi := &file_muster_v1_access_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +2033,7 @@ func (x *BrowserRecord) String() string {
 func (*BrowserRecord) ProtoMessage() {}
 
 func (x *BrowserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[23]
+	mi := &file_muster_v1_access_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +2046,7 @@ func (x *BrowserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowserRecord.ProtoReflect.Descriptor instead.
 func (*BrowserRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BrowserRecord) GetHash() []byte {
@@ -1920,7 +2112,7 @@ type OpenBrowserRequest struct {
 
 func (x *OpenBrowserRequest) Reset() {
 	*x = OpenBrowserRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[24]
+	mi := &file_muster_v1_access_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1932,7 +2124,7 @@ func (x *OpenBrowserRequest) String() string {
 func (*OpenBrowserRequest) ProtoMessage() {}
 
 func (x *OpenBrowserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[24]
+	mi := &file_muster_v1_access_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1945,7 +2137,7 @@ func (x *OpenBrowserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrowserRequest.ProtoReflect.Descriptor instead.
 func (*OpenBrowserRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *OpenBrowserRequest) GetHash() []byte {
@@ -1973,7 +2165,7 @@ type OpenBrowserResponse struct {
 
 func (x *OpenBrowserResponse) Reset() {
 	*x = OpenBrowserResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[25]
+	mi := &file_muster_v1_access_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1985,7 +2177,7 @@ func (x *OpenBrowserResponse) String() string {
 func (*OpenBrowserResponse) ProtoMessage() {}
 
 func (x *OpenBrowserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[25]
+	mi := &file_muster_v1_access_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1998,7 +2190,7 @@ func (x *OpenBrowserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrowserResponse.ProtoReflect.Descriptor instead.
 func (*OpenBrowserResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *OpenBrowserResponse) GetFingerprint() string {
@@ -2017,7 +2209,7 @@ type CloseBrowserRequest struct {
 
 func (x *CloseBrowserRequest) Reset() {
 	*x = CloseBrowserRequest{}
-	mi := &file_muster_v1_access_proto_msgTypes[26]
+	mi := &file_muster_v1_access_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2029,7 +2221,7 @@ func (x *CloseBrowserRequest) String() string {
 func (*CloseBrowserRequest) ProtoMessage() {}
 
 func (x *CloseBrowserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[26]
+	mi := &file_muster_v1_access_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2042,7 +2234,7 @@ func (x *CloseBrowserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseBrowserRequest.ProtoReflect.Descriptor instead.
 func (*CloseBrowserRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{27}
 }
 
 // CloseBrowserResponse confirms a CloseBrowserRequest.
@@ -2054,7 +2246,7 @@ type CloseBrowserResponse struct {
 
 func (x *CloseBrowserResponse) Reset() {
 	*x = CloseBrowserResponse{}
-	mi := &file_muster_v1_access_proto_msgTypes[27]
+	mi := &file_muster_v1_access_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2066,7 +2258,7 @@ func (x *CloseBrowserResponse) String() string {
 func (*CloseBrowserResponse) ProtoMessage() {}
 
 func (x *CloseBrowserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_access_proto_msgTypes[27]
+	mi := &file_muster_v1_access_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2079,33 +2271,465 @@ func (x *CloseBrowserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseBrowserResponse.ProtoReflect.Descriptor instead.
 func (*CloseBrowserResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_access_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{28}
+}
+
+// GroupRule lets the members of a Unix group log in without an invitation.
+type GroupRule struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the Unix group.
+	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// ROLE_USER or ROLE_OPERATOR.
+	Role Grant_Role `protobuf:"varint,2,opt,name=role,proto3,enum=muster.v1.Grant_Role" json:"role,omitempty"`
+	// Never empty.
+	Team string `protobuf:"bytes,3,opt,name=team,proto3" json:"team,omitempty"`
+	// Number of the state at its creation. Of the rules that match a user, the oldest wins.
+	Created       uint64 `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupRule) Reset() {
+	*x = GroupRule{}
+	mi := &file_muster_v1_access_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupRule) ProtoMessage() {}
+
+func (x *GroupRule) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupRule.ProtoReflect.Descriptor instead.
+func (*GroupRule) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *GroupRule) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *GroupRule) GetRole() Grant_Role {
+	if x != nil {
+		return x.Role
+	}
+	return Grant_ROLE_UNSPECIFIED
+}
+
+func (x *GroupRule) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *GroupRule) GetCreated() uint64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+// UnixBar keeps a Unix user from logging in, since an identity with that user has ended.
+type UnixBar struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Unix user.
+	UnixUser string `protobuf:"bytes,1,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// Name of that identity.
+	Identity string `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	// Its team.
+	Team string `protobuf:"bytes,3,opt,name=team,proto3" json:"team,omitempty"`
+	// The caller that has revoked it; empty if it has expired.
+	RevokedBy     string `protobuf:"bytes,4,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnixBar) Reset() {
+	*x = UnixBar{}
+	mi := &file_muster_v1_access_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnixBar) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnixBar) ProtoMessage() {}
+
+func (x *UnixBar) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnixBar.ProtoReflect.Descriptor instead.
+func (*UnixBar) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *UnixBar) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
+	}
+	return ""
+}
+
+func (x *UnixBar) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *UnixBar) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *UnixBar) GetRevokedBy() string {
+	if x != nil {
+		return x.RevokedBy
+	}
+	return ""
+}
+
+// SetGroupRuleRequest creates, changes or removes the rule of a Unix group. A changed rule keeps
+// its position.
+type SetGroupRuleRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required.
+	Meta *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// Name of the Unix group; 1 to 128 bytes.
+	Group string `protobuf:"bytes,761,opt,name=group,proto3" json:"group,omitempty"`
+	// As GroupRule.role.
+	Role Grant_Role `protobuf:"varint,762,opt,name=role,proto3,enum=muster.v1.Grant_Role" json:"role,omitempty"`
+	// As GroupRule.team.
+	Team string `protobuf:"bytes,763,opt,name=team,proto3" json:"team,omitempty"`
+	// Remove the rule, which ends its logins at once. Leave out `role` and `team`.
+	Remove        bool `protobuf:"varint,764,opt,name=remove,proto3" json:"remove,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetGroupRuleRequest) Reset() {
+	*x = SetGroupRuleRequest{}
+	mi := &file_muster_v1_access_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetGroupRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetGroupRuleRequest) ProtoMessage() {}
+
+func (x *SetGroupRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetGroupRuleRequest.ProtoReflect.Descriptor instead.
+func (*SetGroupRuleRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *SetGroupRuleRequest) GetMeta() *RequestMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *SetGroupRuleRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *SetGroupRuleRequest) GetRole() Grant_Role {
+	if x != nil {
+		return x.Role
+	}
+	return Grant_ROLE_UNSPECIFIED
+}
+
+func (x *SetGroupRuleRequest) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *SetGroupRuleRequest) GetRemove() bool {
+	if x != nil {
+		return x.Remove
+	}
+	return false
+}
+
+// SetGroupRuleResponse confirms a SetGroupRuleRequest.
+type SetGroupRuleResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state's number after this request.
+	Number        uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetGroupRuleResponse) Reset() {
+	*x = SetGroupRuleResponse{}
+	mi := &file_muster_v1_access_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetGroupRuleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetGroupRuleResponse) ProtoMessage() {}
+
+func (x *SetGroupRuleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetGroupRuleResponse.ProtoReflect.Descriptor instead.
+func (*SetGroupRuleResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *SetGroupRuleResponse) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+// VouchRequest asks for the token of a Unix user, whom the calling host has authenticated. Only the
+// first login of an identity is written to the log. A retry changes nothing.
+type VouchRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the Unix user.
+	UnixUser string `protobuf:"bytes,761,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// Names of all its groups.
+	Groups []string `protobuf:"bytes,762,rep,name=groups,proto3" json:"groups,omitempty"`
+	// Name of the host, for display; at most 256 bytes.
+	Machine string `protobuf:"bytes,763,opt,name=machine,proto3" json:"machine,omitempty"`
+	// Lifetime of the token in nanoseconds; 0, or more than five minutes, means five minutes.
+	LifetimeNs    int64 `protobuf:"varint,764,opt,name=lifetime_ns,json=lifetimeNs,proto3" json:"lifetime_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VouchRequest) Reset() {
+	*x = VouchRequest{}
+	mi := &file_muster_v1_access_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VouchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VouchRequest) ProtoMessage() {}
+
+func (x *VouchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VouchRequest.ProtoReflect.Descriptor instead.
+func (*VouchRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *VouchRequest) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
+	}
+	return ""
+}
+
+func (x *VouchRequest) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *VouchRequest) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *VouchRequest) GetLifetimeNs() int64 {
+	if x != nil {
+		return x.LifetimeNs
+	}
+	return 0
+}
+
+// VouchResponse has the token of a Unix user.
+type VouchResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// It begins with "mu1-". Do not store it.
+	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// How long it is valid, in nanoseconds.
+	LifetimeNs int64 `protobuf:"varint,2,opt,name=lifetime_ns,json=lifetimeNs,proto3" json:"lifetime_ns,omitempty"`
+	// Name of the identity as which it acts.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// As WhoAmIResponse.authority.
+	Authority     string `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VouchResponse) Reset() {
+	*x = VouchResponse{}
+	mi := &file_muster_v1_access_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VouchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VouchResponse) ProtoMessage() {}
+
+func (x *VouchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VouchResponse.ProtoReflect.Descriptor instead.
+func (*VouchResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *VouchResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *VouchResponse) GetLifetimeNs() int64 {
+	if x != nil {
+		return x.LifetimeNs
+	}
+	return 0
+}
+
+func (x *VouchResponse) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VouchResponse) GetAuthority() string {
+	if x != nil {
+		return x.Authority
+	}
+	return ""
 }
 
 var File_muster_v1_access_proto protoreflect.FileDescriptor
 
 const file_muster_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/access.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\x9b\x02\n" +
+	"\x16muster/v1/access.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\xd1\x02\n" +
 	"\x06Caller\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.muster.v1.Caller.KindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06serial\x18\x03 \x01(\x04R\x06serial\x12\x12\n" +
 	"\x04rank\x18\x04 \x01(\rR\x04rank\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x18\n" +
-	"\abrowser\x18\x06 \x01(\fR\abrowser\"q\n" +
+	"\abrowser\x18\x06 \x01(\fR\abrowser\x124\n" +
+	"\n" +
+	"unix_login\x18\xf9\x05 \x01(\v2\x14.muster.v1.UnixLoginR\tunixLogin\"q\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_NODE\x10\x01\x12\r\n" +
 	"\tKIND_ROOT\x10\x02\x12\x11\n" +
 	"\rKIND_IDENTITY\x10\x03\x12\x13\n" +
 	"\x0fKIND_INVITATION\x10\x04\x12\r\n" +
-	"\tKIND_PASS\x10\x05\"\xea\x01\n" +
+	"\tKIND_PASS\x10\x05\"\xac\x01\n" +
+	"\tUnixLogin\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
+	"\avoucher\x18\x02 \x01(\tR\avoucher\x12\x18\n" +
+	"\amachine\x18\x03 \x01(\tR\amachine\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x19\n" +
+	"\buntil_ns\x18\x05 \x01(\x03R\auntilNs\x12\"\n" +
+	"\runtil_unix_ms\x18\x06 \x01(\x03R\vuntilUnixMs\"\x83\x02\n" +
 	"\x05Grant\x12)\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x15.muster.v1.Grant.RoleR\x04role\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
 	"\x05world\x18\x03 \x01(\tR\x05world\x12\x1c\n" +
-	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\"n\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12\x17\n" +
+	"\x06logins\x18\xf9\x05 \x01(\bR\x06logins\"n\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rROLE_OPERATOR\x10\x01\x12\x0f\n" +
@@ -2116,7 +2740,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\n" +
 	"Credential\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x16\n" +
-	"\x06serial\x18\x02 \x01(\x04R\x06serial\"\xe5\x03\n" +
+	"\x06serial\x18\x02 \x01(\x04R\x06serial\"\xa9\x04\n" +
 	"\fAccessRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x05grant\x18\x02 \x01(\v2\x10.muster.v1.GrantR\x05grant\x125\n" +
@@ -2138,7 +2762,10 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\arevoked\x18\v \x01(\x04R\arevoked\x12\x18\n" +
 	"\alasting\x18\f \x01(\bR\alasting\x12\x12\n" +
 	"\x04host\x18\r \x01(\tR\x04host\x12\"\n" +
-	"\runtil_unix_ms\x18\x0e \x01(\x03R\vuntilUnixMs\"\xc9\x01\n" +
+	"\runtil_unix_ms\x18\x0e \x01(\x03R\vuntilUnixMs\x12\"\n" +
+	"\flogin_serial\x18\xf9\x05 \x01(\x04R\vloginSerial\x12\x1e\n" +
+	"\n" +
+	"bar_lifted\x18\xfa\x05 \x01(\bR\tbarLifted\"\xc9\x01\n" +
 	"\n" +
 	"Invitation\x125\n" +
 	"\n" +
@@ -2155,7 +2782,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\breopened\x18\x02 \x01(\bR\breopened\x12 \n" +
 	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12\x1a\n" +
 	"\bprevious\x18\x04 \x01(\tR\bprevious\x12\x16\n" +
-	"\x06number\x18\x05 \x01(\x04R\x06number\"\xaf\x02\n" +
+	"\x06number\x18\x05 \x01(\x04R\x06number\"\xcd\x02\n" +
 	"\rInviteRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12&\n" +
@@ -2167,7 +2794,8 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"token_hash\x18\a \x01(\fR\ttokenHash\x12 \n" +
 	"\vcertificate\x18\b \x01(\tR\vcertificate\x12!\n" +
 	"\fno_unix_user\x18\x84\x02 \x01(\bR\n" +
-	"noUnixUser\"J\n" +
+	"noUnixUser\x12\x1c\n" +
+	"\tno_logins\x18\xf9\x05 \x01(\bR\bnoLogins\"J\n" +
 	"\x0eInviteResponse\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"F\n" +
@@ -2183,13 +2811,16 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\vListRequest\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x01 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\"\x86\x01\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\"\xe7\x01\n" +
 	"\fListResponse\x123\n" +
 	"\n" +
 	"identities\x18\x01 \x03(\v2\x13.muster.v1.IdentityR\n" +
 	"identities\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x19\n" +
-	"\bclock_ns\x18\x03 \x01(\x03R\aclockNs\"\x99\x01\n" +
+	"\bclock_ns\x18\x03 \x01(\x03R\aclockNs\x126\n" +
+	"\vgroup_rules\x18\xf9\x05 \x03(\v2\x14.muster.v1.GroupRuleR\n" +
+	"groupRules\x12'\n" +
+	"\x04bars\x18\xfa\x05 \x03(\v2\x12.muster.v1.UnixBarR\x04bars\"\x99\x01\n" +
 	"\bIdentity\x12/\n" +
 	"\x06record\x18\x01 \x01(\v2\x17.muster.v1.AccessRecordR\x06record\x12 \n" +
 	"\fseen_unix_ms\x18\x02 \x01(\x03R\n" +
@@ -2206,7 +2837,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\tR\x05nodes\x12 \n" +
 	"\vunconfirmed\x18\x04 \x03(\tR\vunconfirmed\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\"\x0f\n" +
-	"\rWhoAmIRequest\"\x82\x03\n" +
+	"\rWhoAmIRequest\"\x9c\x04\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x05grant\x18\x02 \x01(\v2\x10.muster.v1.GrantR\x05grant\x12\x1c\n" +
@@ -2217,7 +2848,13 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x12may_change_cluster\x18\a \x01(\bR\x10mayChangeCluster\x12\x15\n" +
 	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\x12+\n" +
 	"\x11may_create_worlds\x18\x85\x02 \x01(\bR\x0fmayCreateWorlds\x12\"\n" +
-	"\fmail_domains\x18\xd8\x04 \x03(\tR\vmailDomains\"9\n" +
+	"\fmail_domains\x18\xd8\x04 \x03(\tR\vmailDomains\x124\n" +
+	"\n" +
+	"unix_login\x18\xf9\x05 \x01(\v2\x14.muster.v1.UnixLoginR\tunixLogin\x12\x1c\n" +
+	"\tmay_vouch\x18\xfa\x05 \x01(\bR\bmayVouch\x12!\n" +
+	"\vfingerprint\x18\xfb\x05 \x01(\tR\vfingerprint\x12!\n" +
+	"\fask_again_ns\x18\xfc\x05 \x01(\x03R\n" +
+	"askAgainNs\"9\n" +
 	"\rSecureRequest\x12\x16\n" +
 	"\x06anyway\x18\x01 \x01(\bR\x06anyway\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\"A\n" +
@@ -2245,7 +2882,38 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x13OpenBrowserResponse\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\"\x15\n" +
 	"\x13CloseBrowserRequest\"\x16\n" +
-	"\x14CloseBrowserResponseB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x14CloseBrowserResponse\"z\n" +
+	"\tGroupRule\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12)\n" +
+	"\x04role\x18\x02 \x01(\x0e2\x15.muster.v1.Grant.RoleR\x04role\x12\x12\n" +
+	"\x04team\x18\x03 \x01(\tR\x04team\x12\x18\n" +
+	"\acreated\x18\x04 \x01(\x04R\acreated\"u\n" +
+	"\aUnixBar\x12\x1b\n" +
+	"\tunix_user\x18\x01 \x01(\tR\bunixUser\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x12\n" +
+	"\x04team\x18\x03 \x01(\tR\x04team\x12\x1d\n" +
+	"\n" +
+	"revoked_by\x18\x04 \x01(\tR\trevokedBy\"\xb2\x01\n" +
+	"\x13SetGroupRuleRequest\x12*\n" +
+	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x15\n" +
+	"\x05group\x18\xf9\x05 \x01(\tR\x05group\x12*\n" +
+	"\x04role\x18\xfa\x05 \x01(\x0e2\x15.muster.v1.Grant.RoleR\x04role\x12\x13\n" +
+	"\x04team\x18\xfb\x05 \x01(\tR\x04team\x12\x17\n" +
+	"\x06remove\x18\xfc\x05 \x01(\bR\x06remove\".\n" +
+	"\x14SetGroupRuleResponse\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\"\x82\x01\n" +
+	"\fVouchRequest\x12\x1c\n" +
+	"\tunix_user\x18\xf9\x05 \x01(\tR\bunixUser\x12\x17\n" +
+	"\x06groups\x18\xfa\x05 \x03(\tR\x06groups\x12\x19\n" +
+	"\amachine\x18\xfb\x05 \x01(\tR\amachine\x12 \n" +
+	"\vlifetime_ns\x18\xfc\x05 \x01(\x03R\n" +
+	"lifetimeNs\"x\n" +
+	"\rVouchResponse\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1f\n" +
+	"\vlifetime_ns\x18\x02 \x01(\x03R\n" +
+	"lifetimeNs\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1c\n" +
+	"\tauthority\x18\x04 \x01(\tR\tauthorityB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_access_proto_rawDescOnce sync.Once
@@ -2260,63 +2928,77 @@ func file_muster_v1_access_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_access_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_muster_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_muster_v1_access_proto_goTypes = []any{
 	(Caller_Kind)(0),             // 0: muster.v1.Caller.Kind
 	(Grant_Role)(0),              // 1: muster.v1.Grant.Role
 	(*Caller)(nil),               // 2: muster.v1.Caller
-	(*Grant)(nil),                // 3: muster.v1.Grant
-	(*Credential)(nil),           // 4: muster.v1.Credential
-	(*AccessRecord)(nil),         // 5: muster.v1.AccessRecord
-	(*Invitation)(nil),           // 6: muster.v1.Invitation
-	(*Security)(nil),             // 7: muster.v1.Security
-	(*InviteRequest)(nil),        // 8: muster.v1.InviteRequest
-	(*InviteResponse)(nil),       // 9: muster.v1.InviteResponse
-	(*TakeRequest)(nil),          // 10: muster.v1.TakeRequest
-	(*TakeResponse)(nil),         // 11: muster.v1.TakeResponse
-	(*ListRequest)(nil),          // 12: muster.v1.ListRequest
-	(*ListResponse)(nil),         // 13: muster.v1.ListResponse
-	(*Identity)(nil),             // 14: muster.v1.Identity
-	(*RevokeRequest)(nil),        // 15: muster.v1.RevokeRequest
-	(*RevokeResponse)(nil),       // 16: muster.v1.RevokeResponse
-	(*WhoAmIRequest)(nil),        // 17: muster.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),       // 18: muster.v1.WhoAmIResponse
-	(*SecureRequest)(nil),        // 19: muster.v1.SecureRequest
-	(*SecureResponse)(nil),       // 20: muster.v1.SecureResponse
-	(*RotateRequest)(nil),        // 21: muster.v1.RotateRequest
-	(*RotateResponse)(nil),       // 22: muster.v1.RotateResponse
-	(*RetireRequest)(nil),        // 23: muster.v1.RetireRequest
-	(*RetireResponse)(nil),       // 24: muster.v1.RetireResponse
-	(*BrowserRecord)(nil),        // 25: muster.v1.BrowserRecord
-	(*OpenBrowserRequest)(nil),   // 26: muster.v1.OpenBrowserRequest
-	(*OpenBrowserResponse)(nil),  // 27: muster.v1.OpenBrowserResponse
-	(*CloseBrowserRequest)(nil),  // 28: muster.v1.CloseBrowserRequest
-	(*CloseBrowserResponse)(nil), // 29: muster.v1.CloseBrowserResponse
-	(*RequestMeta)(nil),          // 30: muster.v1.RequestMeta
+	(*UnixLogin)(nil),            // 3: muster.v1.UnixLogin
+	(*Grant)(nil),                // 4: muster.v1.Grant
+	(*Credential)(nil),           // 5: muster.v1.Credential
+	(*AccessRecord)(nil),         // 6: muster.v1.AccessRecord
+	(*Invitation)(nil),           // 7: muster.v1.Invitation
+	(*Security)(nil),             // 8: muster.v1.Security
+	(*InviteRequest)(nil),        // 9: muster.v1.InviteRequest
+	(*InviteResponse)(nil),       // 10: muster.v1.InviteResponse
+	(*TakeRequest)(nil),          // 11: muster.v1.TakeRequest
+	(*TakeResponse)(nil),         // 12: muster.v1.TakeResponse
+	(*ListRequest)(nil),          // 13: muster.v1.ListRequest
+	(*ListResponse)(nil),         // 14: muster.v1.ListResponse
+	(*Identity)(nil),             // 15: muster.v1.Identity
+	(*RevokeRequest)(nil),        // 16: muster.v1.RevokeRequest
+	(*RevokeResponse)(nil),       // 17: muster.v1.RevokeResponse
+	(*WhoAmIRequest)(nil),        // 18: muster.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),       // 19: muster.v1.WhoAmIResponse
+	(*SecureRequest)(nil),        // 20: muster.v1.SecureRequest
+	(*SecureResponse)(nil),       // 21: muster.v1.SecureResponse
+	(*RotateRequest)(nil),        // 22: muster.v1.RotateRequest
+	(*RotateResponse)(nil),       // 23: muster.v1.RotateResponse
+	(*RetireRequest)(nil),        // 24: muster.v1.RetireRequest
+	(*RetireResponse)(nil),       // 25: muster.v1.RetireResponse
+	(*BrowserRecord)(nil),        // 26: muster.v1.BrowserRecord
+	(*OpenBrowserRequest)(nil),   // 27: muster.v1.OpenBrowserRequest
+	(*OpenBrowserResponse)(nil),  // 28: muster.v1.OpenBrowserResponse
+	(*CloseBrowserRequest)(nil),  // 29: muster.v1.CloseBrowserRequest
+	(*CloseBrowserResponse)(nil), // 30: muster.v1.CloseBrowserResponse
+	(*GroupRule)(nil),            // 31: muster.v1.GroupRule
+	(*UnixBar)(nil),              // 32: muster.v1.UnixBar
+	(*SetGroupRuleRequest)(nil),  // 33: muster.v1.SetGroupRuleRequest
+	(*SetGroupRuleResponse)(nil), // 34: muster.v1.SetGroupRuleResponse
+	(*VouchRequest)(nil),         // 35: muster.v1.VouchRequest
+	(*VouchResponse)(nil),        // 36: muster.v1.VouchResponse
+	(*RequestMeta)(nil),          // 37: muster.v1.RequestMeta
 }
 var file_muster_v1_access_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.Caller.kind:type_name -> muster.v1.Caller.Kind
-	1,  // 1: muster.v1.Grant.role:type_name -> muster.v1.Grant.Role
-	3,  // 2: muster.v1.AccessRecord.grant:type_name -> muster.v1.Grant
-	4,  // 3: muster.v1.AccessRecord.credential:type_name -> muster.v1.Credential
-	6,  // 4: muster.v1.AccessRecord.invitation:type_name -> muster.v1.Invitation
-	4,  // 5: muster.v1.Invitation.credential:type_name -> muster.v1.Credential
-	30, // 6: muster.v1.InviteRequest.meta:type_name -> muster.v1.RequestMeta
-	3,  // 7: muster.v1.InviteRequest.grant:type_name -> muster.v1.Grant
-	3,  // 8: muster.v1.TakeResponse.grant:type_name -> muster.v1.Grant
-	14, // 9: muster.v1.ListResponse.identities:type_name -> muster.v1.Identity
-	5,  // 10: muster.v1.Identity.record:type_name -> muster.v1.AccessRecord
-	30, // 11: muster.v1.RevokeRequest.meta:type_name -> muster.v1.RequestMeta
-	3,  // 12: muster.v1.WhoAmIResponse.grant:type_name -> muster.v1.Grant
-	7,  // 13: muster.v1.SecureResponse.security:type_name -> muster.v1.Security
-	7,  // 14: muster.v1.RotateResponse.security:type_name -> muster.v1.Security
-	7,  // 15: muster.v1.RetireResponse.security:type_name -> muster.v1.Security
-	2,  // 16: muster.v1.BrowserRecord.caller:type_name -> muster.v1.Caller
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	3,  // 1: muster.v1.Caller.unix_login:type_name -> muster.v1.UnixLogin
+	1,  // 2: muster.v1.Grant.role:type_name -> muster.v1.Grant.Role
+	4,  // 3: muster.v1.AccessRecord.grant:type_name -> muster.v1.Grant
+	5,  // 4: muster.v1.AccessRecord.credential:type_name -> muster.v1.Credential
+	7,  // 5: muster.v1.AccessRecord.invitation:type_name -> muster.v1.Invitation
+	5,  // 6: muster.v1.Invitation.credential:type_name -> muster.v1.Credential
+	37, // 7: muster.v1.InviteRequest.meta:type_name -> muster.v1.RequestMeta
+	4,  // 8: muster.v1.InviteRequest.grant:type_name -> muster.v1.Grant
+	4,  // 9: muster.v1.TakeResponse.grant:type_name -> muster.v1.Grant
+	15, // 10: muster.v1.ListResponse.identities:type_name -> muster.v1.Identity
+	31, // 11: muster.v1.ListResponse.group_rules:type_name -> muster.v1.GroupRule
+	32, // 12: muster.v1.ListResponse.bars:type_name -> muster.v1.UnixBar
+	6,  // 13: muster.v1.Identity.record:type_name -> muster.v1.AccessRecord
+	37, // 14: muster.v1.RevokeRequest.meta:type_name -> muster.v1.RequestMeta
+	4,  // 15: muster.v1.WhoAmIResponse.grant:type_name -> muster.v1.Grant
+	3,  // 16: muster.v1.WhoAmIResponse.unix_login:type_name -> muster.v1.UnixLogin
+	8,  // 17: muster.v1.SecureResponse.security:type_name -> muster.v1.Security
+	8,  // 18: muster.v1.RotateResponse.security:type_name -> muster.v1.Security
+	8,  // 19: muster.v1.RetireResponse.security:type_name -> muster.v1.Security
+	2,  // 20: muster.v1.BrowserRecord.caller:type_name -> muster.v1.Caller
+	1,  // 21: muster.v1.GroupRule.role:type_name -> muster.v1.Grant.Role
+	37, // 22: muster.v1.SetGroupRuleRequest.meta:type_name -> muster.v1.RequestMeta
+	1,  // 23: muster.v1.SetGroupRuleRequest.role:type_name -> muster.v1.Grant.Role
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_access_proto_init() }
@@ -2331,7 +3013,7 @@ func file_muster_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_access_proto_rawDesc), len(file_muster_v1_access_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   28,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

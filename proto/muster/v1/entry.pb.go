@@ -168,6 +168,8 @@ type Command struct {
 	//	*Command_Reseal
 	//	*Command_OpenBrowser
 	//	*Command_CloseBrowser
+	//	*Command_SetGroupRule
+	//	*Command_Vouch
 	//	*Command_Place
 	//	*Command_Preempt
 	//	*Command_Postpone
@@ -532,6 +534,24 @@ func (x *Command) GetCloseBrowser() *CloseBrowserRequest {
 	return nil
 }
 
+func (x *Command) GetSetGroupRule() *SetGroupRuleRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetGroupRule); ok {
+			return x.SetGroupRule
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetVouch() *VouchRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Vouch); ok {
+			return x.Vouch
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPlace() *Place {
 	if x != nil {
 		if x, ok := x.Body.(*Command_Place); ok {
@@ -839,6 +859,16 @@ type Command_CloseBrowser struct {
 	CloseBrowser *CloseBrowserRequest `protobuf:"bytes,34,opt,name=close_browser,json=closeBrowser,proto3,oneof"`
 }
 
+type Command_SetGroupRule struct {
+	// See AccessService.
+	SetGroupRule *SetGroupRuleRequest `protobuf:"bytes,761,opt,name=set_group_rule,json=setGroupRule,proto3,oneof"`
+}
+
+type Command_Vouch struct {
+	// Records the first Unix login of an identity. See AccessService.
+	Vouch *VouchRequest `protobuf:"bytes,762,opt,name=vouch,proto3,oneof"`
+}
+
 type Command_Place struct {
 	// Gives hosts to a world.
 	Place *Place `protobuf:"bytes,200,opt,name=place,proto3,oneof"`
@@ -977,6 +1007,10 @@ func (*Command_OpenBrowser) isCommand_Body() {}
 
 func (*Command_CloseBrowser) isCommand_Body() {}
 
+func (*Command_SetGroupRule) isCommand_Body() {}
+
+func (*Command_Vouch) isCommand_Body() {}
+
 func (*Command_Place) isCommand_Body() {}
 
 func (*Command_Preempt) isCommand_Body() {}
@@ -1029,6 +1063,7 @@ type Outcome struct {
 	//	*Outcome_Take
 	//	*Outcome_Revoke
 	//	*Outcome_Security
+	//	*Outcome_SetGroupRule
 	//	*Outcome_SetTeam
 	//	*Outcome_SetTimeLimit
 	//	*Outcome_SubmitJob
@@ -1229,6 +1264,15 @@ func (x *Outcome) GetSecurity() *Security {
 	return nil
 }
 
+func (x *Outcome) GetSetGroupRule() *SetGroupRuleResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_SetGroupRule); ok {
+			return x.SetGroupRule
+		}
+	}
+	return nil
+}
+
 func (x *Outcome) GetSetTeam() *SetTeamResponse {
 	if x != nil {
 		if x, ok := x.Body.(*Outcome_SetTeam); ok {
@@ -1363,6 +1407,11 @@ type Outcome_Security struct {
 	Security *Security `protobuf:"bytes,17,opt,name=security,proto3,oneof"`
 }
 
+type Outcome_SetGroupRule struct {
+	// Of a SetGroupRuleRequest.
+	SetGroupRule *SetGroupRuleResponse `protobuf:"bytes,761,opt,name=set_group_rule,json=setGroupRule,proto3,oneof"`
+}
+
 type Outcome_SetTeam struct {
 	// Of a SetTeamRequest.
 	SetTeam *SetTeamResponse `protobuf:"bytes,200,opt,name=set_team,json=setTeam,proto3,oneof"`
@@ -1421,6 +1470,8 @@ func (*Outcome_Take) isOutcome_Body() {}
 func (*Outcome_Revoke) isOutcome_Body() {}
 
 func (*Outcome_Security) isOutcome_Body() {}
+
+func (*Outcome_SetGroupRule) isOutcome_Body() {}
 
 func (*Outcome_SetTeam) isOutcome_Body() {}
 
@@ -2726,7 +2777,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xa5\x15\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xa0\x16\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2764,7 +2815,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06retire\x18\x1f \x01(\v2\x18.muster.v1.RetireRequestH\x00R\x06retire\x12+\n" +
 	"\x06reseal\x18  \x01(\v2\x11.muster.v1.ResealH\x00R\x06reseal\x12B\n" +
 	"\fopen_browser\x18! \x01(\v2\x1d.muster.v1.OpenBrowserRequestH\x00R\vopenBrowser\x12E\n" +
-	"\rclose_browser\x18\" \x01(\v2\x1e.muster.v1.CloseBrowserRequestH\x00R\fcloseBrowser\x12)\n" +
+	"\rclose_browser\x18\" \x01(\v2\x1e.muster.v1.CloseBrowserRequestH\x00R\fcloseBrowser\x12G\n" +
+	"\x0eset_group_rule\x18\xf9\x05 \x01(\v2\x1e.muster.v1.SetGroupRuleRequestH\x00R\fsetGroupRule\x120\n" +
+	"\x05vouch\x18\xfa\x05 \x01(\v2\x17.muster.v1.VouchRequestH\x00R\x05vouch\x12)\n" +
 	"\x05place\x18\xc8\x01 \x01(\v2\x10.muster.v1.PlaceH\x00R\x05place\x12/\n" +
 	"\apreempt\x18\xc9\x01 \x01(\v2\x12.muster.v1.PreemptH\x00R\apreempt\x122\n" +
 	"\bpostpone\x18\xca\x01 \x01(\v2\x13.muster.v1.PostponeH\x00R\bpostpone\x127\n" +
@@ -2783,7 +2836,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"change_job\x18\xa3\x02 \x01(\v2\x1b.muster.v1.ChangeJobRequestH\x00R\tchangeJob\x12C\n" +
 	"\fset_priority\x18\x86\x03 \x01(\v2\x1d.muster.v1.SetPriorityRequestH\x00R\vsetPriority\x12)\n" +
 	"\x06caller\x18# \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
-	"\x04body\"\x87\n" +
+	"\x04body\"\xd1\n" +
 	"\n" +
 	"\aOutcome\x12.\n" +
 	"\arefusal\x18\x01 \x01(\v2\x12.muster.v1.RefusalH\x00R\arefusal\x12-\n" +
@@ -2803,7 +2856,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06invite\x18\x0e \x01(\v2\x19.muster.v1.InviteResponseH\x00R\x06invite\x12-\n" +
 	"\x04take\x18\x0f \x01(\v2\x17.muster.v1.TakeResponseH\x00R\x04take\x123\n" +
 	"\x06revoke\x18\x10 \x01(\v2\x19.muster.v1.RevokeResponseH\x00R\x06revoke\x121\n" +
-	"\bsecurity\x18\x11 \x01(\v2\x13.muster.v1.SecurityH\x00R\bsecurity\x128\n" +
+	"\bsecurity\x18\x11 \x01(\v2\x13.muster.v1.SecurityH\x00R\bsecurity\x12H\n" +
+	"\x0eset_group_rule\x18\xf9\x05 \x01(\v2\x1f.muster.v1.SetGroupRuleResponseH\x00R\fsetGroupRule\x128\n" +
 	"\bset_team\x18\xc8\x01 \x01(\v2\x1a.muster.v1.SetTeamResponseH\x00R\asetTeam\x12H\n" +
 	"\x0eset_time_limit\x18\xc9\x01 \x01(\v2\x1f.muster.v1.SetTimeLimitResponseH\x00R\fsetTimeLimit\x12>\n" +
 	"\n" +
@@ -2973,54 +3027,57 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*RetireRequest)(nil),        // 38: muster.v1.RetireRequest
 	(*OpenBrowserRequest)(nil),   // 39: muster.v1.OpenBrowserRequest
 	(*CloseBrowserRequest)(nil),  // 40: muster.v1.CloseBrowserRequest
-	(*Place)(nil),                // 41: muster.v1.Place
-	(*Preempt)(nil),              // 42: muster.v1.Preempt
-	(*Postpone)(nil),             // 43: muster.v1.Postpone
-	(*SetTeamRequest)(nil),       // 44: muster.v1.SetTeamRequest
-	(*SetTimeLimitRequest)(nil),  // 45: muster.v1.SetTimeLimitRequest
-	(*PlaceGang)(nil),            // 46: muster.v1.PlaceGang
-	(*Grow)(nil),                 // 47: muster.v1.Grow
-	(*GPUFindings)(nil),          // 48: muster.v1.GPUFindings
-	(*CollectiveFinding)(nil),    // 49: muster.v1.CollectiveFinding
-	(*ExecRecord)(nil),           // 50: muster.v1.ExecRecord
-	(*SubmitJobRequest)(nil),     // 51: muster.v1.SubmitJobRequest
-	(*ChangeJobRequest)(nil),     // 52: muster.v1.ChangeJobRequest
-	(*SetPriorityRequest)(nil),   // 53: muster.v1.SetPriorityRequest
-	(*Caller)(nil),               // 54: muster.v1.Caller
-	(*Refusal)(nil),              // 55: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 56: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 57: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 58: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 59: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 60: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 61: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 62: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 63: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 64: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 65: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 66: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 67: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 68: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 69: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 70: muster.v1.RevokeResponse
-	(*Security)(nil),             // 71: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 72: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 73: muster.v1.SetTimeLimitResponse
-	(*SubmitJobResponse)(nil),    // 74: muster.v1.SubmitJobResponse
-	(*ChangeJobResponse)(nil),    // 75: muster.v1.ChangeJobResponse
-	(*SetPriorityResponse)(nil),  // 76: muster.v1.SetPriorityResponse
-	(*Settings)(nil),             // 77: muster.v1.Settings
-	(*Archive)(nil),              // 78: muster.v1.Archive
-	(*ProcReport)(nil),           // 79: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 80: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 81: muster.v1.ProcRef
-	(Brake_State)(0),             // 82: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 83: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 84: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 85: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 86: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 87: muster.v1.SecretVariable
-	(*Environment)(nil),          // 88: muster.v1.Environment
+	(*SetGroupRuleRequest)(nil),  // 41: muster.v1.SetGroupRuleRequest
+	(*VouchRequest)(nil),         // 42: muster.v1.VouchRequest
+	(*Place)(nil),                // 43: muster.v1.Place
+	(*Preempt)(nil),              // 44: muster.v1.Preempt
+	(*Postpone)(nil),             // 45: muster.v1.Postpone
+	(*SetTeamRequest)(nil),       // 46: muster.v1.SetTeamRequest
+	(*SetTimeLimitRequest)(nil),  // 47: muster.v1.SetTimeLimitRequest
+	(*PlaceGang)(nil),            // 48: muster.v1.PlaceGang
+	(*Grow)(nil),                 // 49: muster.v1.Grow
+	(*GPUFindings)(nil),          // 50: muster.v1.GPUFindings
+	(*CollectiveFinding)(nil),    // 51: muster.v1.CollectiveFinding
+	(*ExecRecord)(nil),           // 52: muster.v1.ExecRecord
+	(*SubmitJobRequest)(nil),     // 53: muster.v1.SubmitJobRequest
+	(*ChangeJobRequest)(nil),     // 54: muster.v1.ChangeJobRequest
+	(*SetPriorityRequest)(nil),   // 55: muster.v1.SetPriorityRequest
+	(*Caller)(nil),               // 56: muster.v1.Caller
+	(*Refusal)(nil),              // 57: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 58: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 59: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 60: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 61: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 62: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 63: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 64: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 65: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 66: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 67: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 68: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 69: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 70: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 71: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 72: muster.v1.RevokeResponse
+	(*Security)(nil),             // 73: muster.v1.Security
+	(*SetGroupRuleResponse)(nil), // 74: muster.v1.SetGroupRuleResponse
+	(*SetTeamResponse)(nil),      // 75: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 76: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 77: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 78: muster.v1.ChangeJobResponse
+	(*SetPriorityResponse)(nil),  // 79: muster.v1.SetPriorityResponse
+	(*Settings)(nil),             // 80: muster.v1.Settings
+	(*Archive)(nil),              // 81: muster.v1.Archive
+	(*ProcReport)(nil),           // 82: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 83: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 84: muster.v1.ProcRef
+	(Brake_State)(0),             // 85: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 86: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 87: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 88: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 89: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 90: muster.v1.SecretVariable
+	(*Environment)(nil),          // 91: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -3058,67 +3115,70 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	20, // 32: muster.v1.Command.reseal:type_name -> muster.v1.Reseal
 	39, // 33: muster.v1.Command.open_browser:type_name -> muster.v1.OpenBrowserRequest
 	40, // 34: muster.v1.Command.close_browser:type_name -> muster.v1.CloseBrowserRequest
-	41, // 35: muster.v1.Command.place:type_name -> muster.v1.Place
-	42, // 36: muster.v1.Command.preempt:type_name -> muster.v1.Preempt
-	43, // 37: muster.v1.Command.postpone:type_name -> muster.v1.Postpone
-	44, // 38: muster.v1.Command.set_team:type_name -> muster.v1.SetTeamRequest
-	45, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
-	46, // 40: muster.v1.Command.place_gang:type_name -> muster.v1.PlaceGang
-	47, // 41: muster.v1.Command.grow:type_name -> muster.v1.Grow
-	48, // 42: muster.v1.Command.gpu_findings:type_name -> muster.v1.GPUFindings
-	49, // 43: muster.v1.Command.collective_finding:type_name -> muster.v1.CollectiveFinding
-	4,  // 44: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
-	50, // 45: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
-	51, // 46: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
-	52, // 47: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
-	53, // 48: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
-	54, // 49: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	55, // 50: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	56, // 51: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	57, // 52: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	58, // 53: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	59, // 54: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	60, // 55: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	61, // 56: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	62, // 57: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	63, // 58: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	64, // 59: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	65, // 60: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	66, // 61: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	67, // 62: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	68, // 63: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	69, // 64: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	70, // 65: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	71, // 66: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	72, // 67: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	73, // 68: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	74, // 69: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
-	75, // 70: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
-	76, // 71: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
-	77, // 72: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	78, // 73: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 74: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	79, // 75: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	80, // 76: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 77: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	81, // 78: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	82, // 79: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	81, // 80: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 81: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 82: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	81, // 83: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	83, // 84: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	84, // 85: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	85, // 86: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	86, // 87: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	87, // 88: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	87, // 89: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	88, // 90: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	91, // [91:91] is the sub-list for method output_type
-	91, // [91:91] is the sub-list for method input_type
-	91, // [91:91] is the sub-list for extension type_name
-	91, // [91:91] is the sub-list for extension extendee
-	0,  // [0:91] is the sub-list for field type_name
+	41, // 35: muster.v1.Command.set_group_rule:type_name -> muster.v1.SetGroupRuleRequest
+	42, // 36: muster.v1.Command.vouch:type_name -> muster.v1.VouchRequest
+	43, // 37: muster.v1.Command.place:type_name -> muster.v1.Place
+	44, // 38: muster.v1.Command.preempt:type_name -> muster.v1.Preempt
+	45, // 39: muster.v1.Command.postpone:type_name -> muster.v1.Postpone
+	46, // 40: muster.v1.Command.set_team:type_name -> muster.v1.SetTeamRequest
+	47, // 41: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
+	48, // 42: muster.v1.Command.place_gang:type_name -> muster.v1.PlaceGang
+	49, // 43: muster.v1.Command.grow:type_name -> muster.v1.Grow
+	50, // 44: muster.v1.Command.gpu_findings:type_name -> muster.v1.GPUFindings
+	51, // 45: muster.v1.Command.collective_finding:type_name -> muster.v1.CollectiveFinding
+	4,  // 46: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
+	52, // 47: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
+	53, // 48: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
+	54, // 49: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
+	55, // 50: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
+	56, // 51: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	57, // 52: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	58, // 53: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	59, // 54: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	60, // 55: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	61, // 56: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	62, // 57: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	63, // 58: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	64, // 59: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	65, // 60: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	66, // 61: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	67, // 62: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	68, // 63: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	69, // 64: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	70, // 65: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	71, // 66: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	72, // 67: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	73, // 68: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	74, // 69: muster.v1.Outcome.set_group_rule:type_name -> muster.v1.SetGroupRuleResponse
+	75, // 70: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	76, // 71: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	77, // 72: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	78, // 73: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	79, // 74: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
+	80, // 75: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	81, // 76: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 77: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	82, // 78: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	83, // 79: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 80: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	84, // 81: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	85, // 82: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	84, // 83: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 84: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 85: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	84, // 86: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	86, // 87: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	87, // 88: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	88, // 89: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	89, // 90: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	90, // 91: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	90, // 92: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	91, // 93: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	94, // [94:94] is the sub-list for method output_type
+	94, // [94:94] is the sub-list for method input_type
+	94, // [94:94] is the sub-list for extension type_name
+	94, // [94:94] is the sub-list for extension extendee
+	0,  // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -3173,6 +3233,8 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_Reseal)(nil),
 		(*Command_OpenBrowser)(nil),
 		(*Command_CloseBrowser)(nil),
+		(*Command_SetGroupRule)(nil),
+		(*Command_Vouch)(nil),
 		(*Command_Place)(nil),
 		(*Command_Preempt)(nil),
 		(*Command_Postpone)(nil),
@@ -3206,6 +3268,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Outcome_Take)(nil),
 		(*Outcome_Revoke)(nil),
 		(*Outcome_Security)(nil),
+		(*Outcome_SetGroupRule)(nil),
 		(*Outcome_SetTeam)(nil),
 		(*Outcome_SetTimeLimit)(nil),
 		(*Outcome_SubmitJob)(nil),

@@ -369,6 +369,8 @@ type Record struct {
 	//	*Record_Job
 	//	*Record_JobOutcomes
 	//	*Record_PastJob
+	//	*Record_GroupRule
+	//	*Record_UnixBar
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -627,6 +629,24 @@ func (x *Record) GetPastJob() *PastJob {
 	return nil
 }
 
+func (x *Record) GetGroupRule() *GroupRule {
+	if x != nil {
+		if x, ok := x.Body.(*Record_GroupRule); ok {
+			return x.GroupRule
+		}
+	}
+	return nil
+}
+
+func (x *Record) GetUnixBar() *UnixBar {
+	if x != nil {
+		if x, ok := x.Body.(*Record_UnixBar); ok {
+			return x.UnixBar
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -751,6 +771,16 @@ type Record_PastJob struct {
 	PastJob *PastJob `protobuf:"bytes,360,opt,name=past_job,json=pastJob,proto3,oneof"`
 }
 
+type Record_GroupRule struct {
+	// Key: group.
+	GroupRule *GroupRule `protobuf:"bytes,761,opt,name=group_rule,json=groupRule,proto3,oneof"`
+}
+
+type Record_UnixBar struct {
+	// Bars whose identities are forgotten. Key: Unix user.
+	UnixBar *UnixBar `protobuf:"bytes,762,opt,name=unix_bar,json=unixBar,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -798,6 +828,10 @@ func (*Record_Job) isRecord_Body() {}
 func (*Record_JobOutcomes) isRecord_Body() {}
 
 func (*Record_PastJob) isRecord_Body() {}
+
+func (*Record_GroupRule) isRecord_Body() {}
+
+func (*Record_UnixBar) isRecord_Body() {}
 
 // PastJob is a record of the history: all that is left of a forgotten job.
 type PastJob struct {
@@ -5317,7 +5351,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xb6\t\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xa0\n" +
+	"\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -5345,7 +5380,10 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironment\x12)\n" +
 	"\x03job\x18\xa2\x02 \x01(\v2\x14.muster.v1.JobRecordH\x00R\x03job\x12<\n" +
 	"\fjob_outcomes\x18\xa3\x02 \x01(\v2\x16.muster.v1.JobOutcomesH\x00R\vjobOutcomes\x120\n" +
-	"\bpast_job\x18\xe8\x02 \x01(\v2\x12.muster.v1.PastJobH\x00R\apastJobB\x06\n" +
+	"\bpast_job\x18\xe8\x02 \x01(\v2\x12.muster.v1.PastJobH\x00R\apastJob\x126\n" +
+	"\n" +
+	"group_rule\x18\xf9\x05 \x01(\v2\x14.muster.v1.GroupRuleH\x00R\tgroupRule\x120\n" +
+	"\bunix_bar\x18\xfa\x05 \x01(\v2\x12.muster.v1.UnixBarH\x00R\aunixBarB\x06\n" +
 	"\x04body\"\x96\x01\n" +
 	"\aPastJob\x12\x14\n" +
 	"\x05ended\x18\x01 \x01(\x04R\x05ended\x12\x19\n" +
@@ -5884,36 +5922,38 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*TeamRecord)(nil),            // 47: muster.v1.TeamRecord
 	(*Usage)(nil),                 // 48: muster.v1.Usage
 	(*Environment)(nil),           // 49: muster.v1.Environment
-	(*TimeAccount)(nil),           // 50: muster.v1.TimeAccount
-	(*LatestRun)(nil),             // 51: muster.v1.LatestRun
-	(*Bill)(nil),                  // 52: muster.v1.Bill
-	(*JobSpec)(nil),               // 53: muster.v1.JobSpec
-	(*Condition)(nil),             // 54: muster.v1.Condition
-	(*Cause)(nil),                 // 55: muster.v1.Cause
-	(*GPUFault)(nil),              // 56: muster.v1.GPUFault
-	(*Archive)(nil),               // 57: muster.v1.Archive
-	(Phase)(0),                    // 58: muster.v1.Phase
-	(*Settings)(nil),              // 59: muster.v1.Settings
-	(*Brake)(nil),                 // 60: muster.v1.Brake
-	(*Security)(nil),              // 61: muster.v1.Security
-	(*WorldSpec)(nil),             // 62: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 63: muster.v1.Timeouts
-	(*Label)(nil),                 // 64: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 65: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 66: muster.v1.Place
-	(*Replica)(nil),               // 67: muster.v1.Replica
-	(*SlowRank)(nil),              // 68: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 69: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 70: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 71: muster.v1.ProcRef
-	(Mode)(0),                     // 72: muster.v1.Mode
-	(Health)(0),                   // 73: muster.v1.Health
-	(*Assignment)(nil),            // 74: muster.v1.Assignment
-	(*FailedActor)(nil),           // 75: muster.v1.FailedActor
-	(Mail_Occasion)(0),            // 76: muster.v1.Mail.Occasion
-	(*TimeWarning)(nil),           // 77: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 78: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 79: muster.v1.Exit
+	(*GroupRule)(nil),             // 50: muster.v1.GroupRule
+	(*UnixBar)(nil),               // 51: muster.v1.UnixBar
+	(*TimeAccount)(nil),           // 52: muster.v1.TimeAccount
+	(*LatestRun)(nil),             // 53: muster.v1.LatestRun
+	(*Bill)(nil),                  // 54: muster.v1.Bill
+	(*JobSpec)(nil),               // 55: muster.v1.JobSpec
+	(*Condition)(nil),             // 56: muster.v1.Condition
+	(*Cause)(nil),                 // 57: muster.v1.Cause
+	(*GPUFault)(nil),              // 58: muster.v1.GPUFault
+	(*Archive)(nil),               // 59: muster.v1.Archive
+	(Phase)(0),                    // 60: muster.v1.Phase
+	(*Settings)(nil),              // 61: muster.v1.Settings
+	(*Brake)(nil),                 // 62: muster.v1.Brake
+	(*Security)(nil),              // 63: muster.v1.Security
+	(*WorldSpec)(nil),             // 64: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 65: muster.v1.Timeouts
+	(*Label)(nil),                 // 66: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 67: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 68: muster.v1.Place
+	(*Replica)(nil),               // 69: muster.v1.Replica
+	(*SlowRank)(nil),              // 70: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 71: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 72: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 73: muster.v1.ProcRef
+	(Mode)(0),                     // 74: muster.v1.Mode
+	(Health)(0),                   // 75: muster.v1.Health
+	(*Assignment)(nil),            // 76: muster.v1.Assignment
+	(*FailedActor)(nil),           // 77: muster.v1.FailedActor
+	(Mail_Occasion)(0),            // 78: muster.v1.Mail.Occasion
+	(*TimeWarning)(nil),           // 79: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 80: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 81: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	12,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -5940,88 +5980,90 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	8,   // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
 	10,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
 	6,   // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	50,  // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
-	51,  // 25: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
-	52,  // 26: muster.v1.Totals.bill:type_name -> muster.v1.Bill
-	53,  // 27: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	54,  // 28: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	54,  // 29: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	31,  // 30: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	35,  // 31: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	55,  // 32: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	7,   // 33: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	33,  // 34: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	34,  // 35: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	9,   // 36: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	56,  // 37: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	36,  // 38: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
-	14,  // 39: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
-	37,  // 40: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	57,  // 41: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	58,  // 42: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	59,  // 43: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	60,  // 44: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	61,  // 45: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	13,  // 46: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	13,  // 47: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
-	38,  // 48: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
-	43,  // 49: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	62,  // 50: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	63,  // 51: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	64,  // 52: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	54,  // 53: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	55,  // 54: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	55,  // 55: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	54,  // 56: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	23,  // 57: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	65,  // 58: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	21,  // 59: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	19,  // 60: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	66,  // 61: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	20,  // 62: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	67,  // 63: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	7,   // 64: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,   // 65: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	55,  // 66: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	56,  // 67: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	18,  // 68: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	39,  // 69: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	68,  // 70: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	30,  // 71: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
-	14,  // 72: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
-	17,  // 73: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
-	1,   // 74: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	40,  // 75: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	69,  // 76: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	70,  // 77: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	71,  // 78: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	64,  // 79: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	72,  // 80: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	73,  // 81: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	63,  // 82: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	74,  // 83: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	75,  // 84: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	24,  // 85: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	71,  // 86: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	71,  // 87: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	50,  // 88: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	50,  // 89: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,   // 90: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	41,  // 91: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	32,  // 92: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	21,  // 93: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	55,  // 94: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	63,  // 95: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	76,  // 96: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
-	77,  // 97: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	73,  // 98: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	78,  // 99: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	79,  // 100: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	101, // [101:101] is the sub-list for method output_type
-	101, // [101:101] is the sub-list for method input_type
-	101, // [101:101] is the sub-list for extension type_name
-	101, // [101:101] is the sub-list for extension extendee
-	0,   // [0:101] is the sub-list for field type_name
+	50,  // 24: muster.v1.Record.group_rule:type_name -> muster.v1.GroupRule
+	51,  // 25: muster.v1.Record.unix_bar:type_name -> muster.v1.UnixBar
+	52,  // 26: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
+	53,  // 27: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
+	54,  // 28: muster.v1.Totals.bill:type_name -> muster.v1.Bill
+	55,  // 29: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	56,  // 30: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	56,  // 31: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	31,  // 32: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	35,  // 33: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	57,  // 34: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	7,   // 35: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
+	33,  // 36: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	34,  // 37: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	9,   // 38: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
+	58,  // 39: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	36,  // 40: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	14,  // 41: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
+	37,  // 42: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	59,  // 43: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	60,  // 44: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	61,  // 45: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	62,  // 46: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	63,  // 47: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	13,  // 48: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	13,  // 49: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
+	38,  // 50: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
+	43,  // 51: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	64,  // 52: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	65,  // 53: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	66,  // 54: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	56,  // 55: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	57,  // 56: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	57,  // 57: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	56,  // 58: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	23,  // 59: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	67,  // 60: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	21,  // 61: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	19,  // 62: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	68,  // 63: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	20,  // 64: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	69,  // 65: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	7,   // 66: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,   // 67: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	57,  // 68: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	58,  // 69: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	18,  // 70: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	39,  // 71: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	70,  // 72: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	30,  // 73: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	14,  // 74: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
+	17,  // 75: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
+	1,   // 76: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	40,  // 77: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	71,  // 78: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	72,  // 79: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	73,  // 80: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	66,  // 81: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	74,  // 82: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	75,  // 83: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	65,  // 84: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	76,  // 85: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	77,  // 86: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	24,  // 87: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	73,  // 88: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	73,  // 89: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	52,  // 90: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	52,  // 91: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,   // 92: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	41,  // 93: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	32,  // 94: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	21,  // 95: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	57,  // 96: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	65,  // 97: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	78,  // 98: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
+	79,  // 99: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	75,  // 100: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	80,  // 101: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	81,  // 102: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	103, // [103:103] is the sub-list for method output_type
+	103, // [103:103] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -6066,6 +6108,8 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Job)(nil),
 		(*Record_JobOutcomes)(nil),
 		(*Record_PastJob)(nil),
+		(*Record_GroupRule)(nil),
+		(*Record_UnixBar)(nil),
 	}
 	file_muster_v1_snapshot_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}

@@ -25,13 +25,15 @@ var File_muster_v1_access_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_access_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1emuster/v1/access_service.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto2\x9a\x05\n" +
+	"\x1emuster/v1/access_service.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto2\xa7\x06\n" +
 	"\rAccessService\x12=\n" +
 	"\x06Invite\x12\x18.muster.v1.InviteRequest\x1a\x19.muster.v1.InviteResponse\x127\n" +
 	"\x04Take\x12\x16.muster.v1.TakeRequest\x1a\x17.muster.v1.TakeResponse\x127\n" +
 	"\x04List\x12\x16.muster.v1.ListRequest\x1a\x17.muster.v1.ListResponse\x12=\n" +
 	"\x06Revoke\x12\x18.muster.v1.RevokeRequest\x1a\x19.muster.v1.RevokeResponse\x12=\n" +
-	"\x06WhoAmI\x12\x18.muster.v1.WhoAmIRequest\x1a\x19.muster.v1.WhoAmIResponse\x12L\n" +
+	"\x06WhoAmI\x12\x18.muster.v1.WhoAmIRequest\x1a\x19.muster.v1.WhoAmIResponse\x12O\n" +
+	"\fSetGroupRule\x12\x1e.muster.v1.SetGroupRuleRequest\x1a\x1f.muster.v1.SetGroupRuleResponse\x12:\n" +
+	"\x05Vouch\x12\x17.muster.v1.VouchRequest\x1a\x18.muster.v1.VouchResponse\x12L\n" +
 	"\vOpenBrowser\x12\x1d.muster.v1.OpenBrowserRequest\x1a\x1e.muster.v1.OpenBrowserResponse\x12O\n" +
 	"\fCloseBrowser\x12\x1e.muster.v1.CloseBrowserRequest\x1a\x1f.muster.v1.CloseBrowserResponse\x12=\n" +
 	"\x06Secure\x12\x18.muster.v1.SecureRequest\x1a\x19.muster.v1.SecureResponse\x12=\n" +
@@ -44,21 +46,25 @@ var file_muster_v1_access_service_proto_goTypes = []any{
 	(*v1.ListRequest)(nil),          // 2: muster.v1.ListRequest
 	(*v1.RevokeRequest)(nil),        // 3: muster.v1.RevokeRequest
 	(*v1.WhoAmIRequest)(nil),        // 4: muster.v1.WhoAmIRequest
-	(*v1.OpenBrowserRequest)(nil),   // 5: muster.v1.OpenBrowserRequest
-	(*v1.CloseBrowserRequest)(nil),  // 6: muster.v1.CloseBrowserRequest
-	(*v1.SecureRequest)(nil),        // 7: muster.v1.SecureRequest
-	(*v1.RotateRequest)(nil),        // 8: muster.v1.RotateRequest
-	(*v1.RetireRequest)(nil),        // 9: muster.v1.RetireRequest
-	(*v1.InviteResponse)(nil),       // 10: muster.v1.InviteResponse
-	(*v1.TakeResponse)(nil),         // 11: muster.v1.TakeResponse
-	(*v1.ListResponse)(nil),         // 12: muster.v1.ListResponse
-	(*v1.RevokeResponse)(nil),       // 13: muster.v1.RevokeResponse
-	(*v1.WhoAmIResponse)(nil),       // 14: muster.v1.WhoAmIResponse
-	(*v1.OpenBrowserResponse)(nil),  // 15: muster.v1.OpenBrowserResponse
-	(*v1.CloseBrowserResponse)(nil), // 16: muster.v1.CloseBrowserResponse
-	(*v1.SecureResponse)(nil),       // 17: muster.v1.SecureResponse
-	(*v1.RotateResponse)(nil),       // 18: muster.v1.RotateResponse
-	(*v1.RetireResponse)(nil),       // 19: muster.v1.RetireResponse
+	(*v1.SetGroupRuleRequest)(nil),  // 5: muster.v1.SetGroupRuleRequest
+	(*v1.VouchRequest)(nil),         // 6: muster.v1.VouchRequest
+	(*v1.OpenBrowserRequest)(nil),   // 7: muster.v1.OpenBrowserRequest
+	(*v1.CloseBrowserRequest)(nil),  // 8: muster.v1.CloseBrowserRequest
+	(*v1.SecureRequest)(nil),        // 9: muster.v1.SecureRequest
+	(*v1.RotateRequest)(nil),        // 10: muster.v1.RotateRequest
+	(*v1.RetireRequest)(nil),        // 11: muster.v1.RetireRequest
+	(*v1.InviteResponse)(nil),       // 12: muster.v1.InviteResponse
+	(*v1.TakeResponse)(nil),         // 13: muster.v1.TakeResponse
+	(*v1.ListResponse)(nil),         // 14: muster.v1.ListResponse
+	(*v1.RevokeResponse)(nil),       // 15: muster.v1.RevokeResponse
+	(*v1.WhoAmIResponse)(nil),       // 16: muster.v1.WhoAmIResponse
+	(*v1.SetGroupRuleResponse)(nil), // 17: muster.v1.SetGroupRuleResponse
+	(*v1.VouchResponse)(nil),        // 18: muster.v1.VouchResponse
+	(*v1.OpenBrowserResponse)(nil),  // 19: muster.v1.OpenBrowserResponse
+	(*v1.CloseBrowserResponse)(nil), // 20: muster.v1.CloseBrowserResponse
+	(*v1.SecureResponse)(nil),       // 21: muster.v1.SecureResponse
+	(*v1.RotateResponse)(nil),       // 22: muster.v1.RotateResponse
+	(*v1.RetireResponse)(nil),       // 23: muster.v1.RetireResponse
 }
 var file_muster_v1_access_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.AccessService.Invite:input_type -> muster.v1.InviteRequest
@@ -66,23 +72,27 @@ var file_muster_v1_access_service_proto_depIdxs = []int32{
 	2,  // 2: muster.v1.AccessService.List:input_type -> muster.v1.ListRequest
 	3,  // 3: muster.v1.AccessService.Revoke:input_type -> muster.v1.RevokeRequest
 	4,  // 4: muster.v1.AccessService.WhoAmI:input_type -> muster.v1.WhoAmIRequest
-	5,  // 5: muster.v1.AccessService.OpenBrowser:input_type -> muster.v1.OpenBrowserRequest
-	6,  // 6: muster.v1.AccessService.CloseBrowser:input_type -> muster.v1.CloseBrowserRequest
-	7,  // 7: muster.v1.AccessService.Secure:input_type -> muster.v1.SecureRequest
-	8,  // 8: muster.v1.AccessService.Rotate:input_type -> muster.v1.RotateRequest
-	9,  // 9: muster.v1.AccessService.Retire:input_type -> muster.v1.RetireRequest
-	10, // 10: muster.v1.AccessService.Invite:output_type -> muster.v1.InviteResponse
-	11, // 11: muster.v1.AccessService.Take:output_type -> muster.v1.TakeResponse
-	12, // 12: muster.v1.AccessService.List:output_type -> muster.v1.ListResponse
-	13, // 13: muster.v1.AccessService.Revoke:output_type -> muster.v1.RevokeResponse
-	14, // 14: muster.v1.AccessService.WhoAmI:output_type -> muster.v1.WhoAmIResponse
-	15, // 15: muster.v1.AccessService.OpenBrowser:output_type -> muster.v1.OpenBrowserResponse
-	16, // 16: muster.v1.AccessService.CloseBrowser:output_type -> muster.v1.CloseBrowserResponse
-	17, // 17: muster.v1.AccessService.Secure:output_type -> muster.v1.SecureResponse
-	18, // 18: muster.v1.AccessService.Rotate:output_type -> muster.v1.RotateResponse
-	19, // 19: muster.v1.AccessService.Retire:output_type -> muster.v1.RetireResponse
-	10, // [10:20] is the sub-list for method output_type
-	0,  // [0:10] is the sub-list for method input_type
+	5,  // 5: muster.v1.AccessService.SetGroupRule:input_type -> muster.v1.SetGroupRuleRequest
+	6,  // 6: muster.v1.AccessService.Vouch:input_type -> muster.v1.VouchRequest
+	7,  // 7: muster.v1.AccessService.OpenBrowser:input_type -> muster.v1.OpenBrowserRequest
+	8,  // 8: muster.v1.AccessService.CloseBrowser:input_type -> muster.v1.CloseBrowserRequest
+	9,  // 9: muster.v1.AccessService.Secure:input_type -> muster.v1.SecureRequest
+	10, // 10: muster.v1.AccessService.Rotate:input_type -> muster.v1.RotateRequest
+	11, // 11: muster.v1.AccessService.Retire:input_type -> muster.v1.RetireRequest
+	12, // 12: muster.v1.AccessService.Invite:output_type -> muster.v1.InviteResponse
+	13, // 13: muster.v1.AccessService.Take:output_type -> muster.v1.TakeResponse
+	14, // 14: muster.v1.AccessService.List:output_type -> muster.v1.ListResponse
+	15, // 15: muster.v1.AccessService.Revoke:output_type -> muster.v1.RevokeResponse
+	16, // 16: muster.v1.AccessService.WhoAmI:output_type -> muster.v1.WhoAmIResponse
+	17, // 17: muster.v1.AccessService.SetGroupRule:output_type -> muster.v1.SetGroupRuleResponse
+	18, // 18: muster.v1.AccessService.Vouch:output_type -> muster.v1.VouchResponse
+	19, // 19: muster.v1.AccessService.OpenBrowser:output_type -> muster.v1.OpenBrowserResponse
+	20, // 20: muster.v1.AccessService.CloseBrowser:output_type -> muster.v1.CloseBrowserResponse
+	21, // 21: muster.v1.AccessService.Secure:output_type -> muster.v1.SecureResponse
+	22, // 22: muster.v1.AccessService.Rotate:output_type -> muster.v1.RotateResponse
+	23, // 23: muster.v1.AccessService.Retire:output_type -> muster.v1.RetireResponse
+	12, // [12:24] is the sub-list for method output_type
+	0,  // [0:12] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

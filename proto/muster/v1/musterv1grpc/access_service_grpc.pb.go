@@ -25,6 +25,8 @@ const (
 	AccessService_List_FullMethodName         = "/muster.v1.AccessService/List"
 	AccessService_Revoke_FullMethodName       = "/muster.v1.AccessService/Revoke"
 	AccessService_WhoAmI_FullMethodName       = "/muster.v1.AccessService/WhoAmI"
+	AccessService_SetGroupRule_FullMethodName = "/muster.v1.AccessService/SetGroupRule"
+	AccessService_Vouch_FullMethodName        = "/muster.v1.AccessService/Vouch"
 	AccessService_OpenBrowser_FullMethodName  = "/muster.v1.AccessService/OpenBrowser"
 	AccessService_CloseBrowser_FullMethodName = "/muster.v1.AccessService/CloseBrowser"
 	AccessService_Secure_FullMethodName       = "/muster.v1.AccessService/Secure"
@@ -49,6 +51,10 @@ type AccessServiceClient interface {
 	Revoke(ctx context.Context, in *v1.RevokeRequest, opts ...grpc.CallOption) (*v1.RevokeResponse, error)
 	// WhoAmI describes the caller. Every node serves it.
 	WhoAmI(ctx context.Context, in *v1.WhoAmIRequest, opts ...grpc.CallOption) (*v1.WhoAmIResponse, error)
+	// SetGroupRule decides whether the members of a Unix group may log in.
+	SetGroupRule(ctx context.Context, in *v1.SetGroupRuleRequest, opts ...grpc.CallOption) (*v1.SetGroupRuleResponse, error)
+	// Vouch gives a host a short-lived token for one of its Unix users.
+	Vouch(ctx context.Context, in *v1.VouchRequest, opts ...grpc.CallOption) (*v1.VouchResponse, error)
 	// OpenBrowser stores the session of a browser, or a ticket for one.
 	OpenBrowser(ctx context.Context, in *v1.OpenBrowserRequest, opts ...grpc.CallOption) (*v1.OpenBrowserResponse, error)
 	// CloseBrowser ends the session of a browser.
@@ -113,6 +119,26 @@ func (c *accessServiceClient) WhoAmI(ctx context.Context, in *v1.WhoAmIRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.WhoAmIResponse)
 	err := c.cc.Invoke(ctx, AccessService_WhoAmI_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessServiceClient) SetGroupRule(ctx context.Context, in *v1.SetGroupRuleRequest, opts ...grpc.CallOption) (*v1.SetGroupRuleResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.SetGroupRuleResponse)
+	err := c.cc.Invoke(ctx, AccessService_SetGroupRule_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessServiceClient) Vouch(ctx context.Context, in *v1.VouchRequest, opts ...grpc.CallOption) (*v1.VouchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.VouchResponse)
+	err := c.cc.Invoke(ctx, AccessService_Vouch_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -186,6 +212,10 @@ type AccessServiceServer interface {
 	Revoke(context.Context, *v1.RevokeRequest) (*v1.RevokeResponse, error)
 	// WhoAmI describes the caller. Every node serves it.
 	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
+	// SetGroupRule decides whether the members of a Unix group may log in.
+	SetGroupRule(context.Context, *v1.SetGroupRuleRequest) (*v1.SetGroupRuleResponse, error)
+	// Vouch gives a host a short-lived token for one of its Unix users.
+	Vouch(context.Context, *v1.VouchRequest) (*v1.VouchResponse, error)
 	// OpenBrowser stores the session of a browser, or a ticket for one.
 	OpenBrowser(context.Context, *v1.OpenBrowserRequest) (*v1.OpenBrowserResponse, error)
 	// CloseBrowser ends the session of a browser.
@@ -220,6 +250,12 @@ func (UnimplementedAccessServiceServer) Revoke(context.Context, *v1.RevokeReques
 }
 func (UnimplementedAccessServiceServer) WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WhoAmI not implemented")
+}
+func (UnimplementedAccessServiceServer) SetGroupRule(context.Context, *v1.SetGroupRuleRequest) (*v1.SetGroupRuleResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetGroupRule not implemented")
+}
+func (UnimplementedAccessServiceServer) Vouch(context.Context, *v1.VouchRequest) (*v1.VouchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Vouch not implemented")
 }
 func (UnimplementedAccessServiceServer) OpenBrowser(context.Context, *v1.OpenBrowserRequest) (*v1.OpenBrowserResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method OpenBrowser not implemented")
@@ -347,6 +383,42 @@ func _AccessService_WhoAmI_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AccessService_SetGroupRule_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.SetGroupRuleRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).SetGroupRule(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_SetGroupRule_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).SetGroupRule(ctx, req.(*v1.SetGroupRuleRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessService_Vouch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.VouchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).Vouch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_Vouch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).Vouch(ctx, req.(*v1.VouchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AccessService_OpenBrowser_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(v1.OpenBrowserRequest)
 	if err := dec(in); err != nil {
@@ -463,6 +535,14 @@ var AccessService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "WhoAmI",
 			Handler:    _AccessService_WhoAmI_Handler,
+		},
+		{
+			MethodName: "SetGroupRule",
+			Handler:    _AccessService_SetGroupRule_Handler,
+		},
+		{
+			MethodName: "Vouch",
+			Handler:    _AccessService_Vouch_Handler,
 		},
 		{
 			MethodName: "OpenBrowser",
