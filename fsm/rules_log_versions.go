@@ -72,6 +72,10 @@ const (
 	grantsAreRecorded = version7
 	// Before, a job could get a GPU and the defaults of a CPU job, and again kept a batch job's.
 	defaultsSuitEveryKind = version7
+	// Before, there was no setting visibility.
+	poolMayBeVisible = version7
+	// Before, no user had an allowance, so only an administrator could set a priority above 0.
+	usersHaveAllowances = version7
 	// Before, a request cordoned, drained or opened only one host.
 	hostListsAreAtomic = version7
 	// Before, each drain or cordon replaced the reason for which its host was closed.

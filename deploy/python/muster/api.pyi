@@ -1474,7 +1474,8 @@ class Settings(Message):
     promote_after_ns: b.int
     xid_classes: b.str
     default_partition: b.str
-    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ..., upload_limit_bytes: b.int | None = ..., upload_space_bytes: b.int | None = ..., history_ns: b.int | None = ..., max_grace_ns: b.int | None = ..., promote_after_ns: b.int | None = ..., xid_classes: b.str | None = ..., default_partition: b.str | None = ...) -> None: ...
+    visibility: b.str
+    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ..., upload_limit_bytes: b.int | None = ..., upload_space_bytes: b.int | None = ..., history_ns: b.int | None = ..., max_grace_ns: b.int | None = ..., promote_after_ns: b.int | None = ..., xid_classes: b.str | None = ..., default_partition: b.str | None = ..., visibility: b.str | None = ...) -> None: ...
 
 class FindLeaderRequest(Request[FindLeaderResponse]):
     def __init__(_self) -> None: ...
@@ -2171,7 +2172,8 @@ class JobSummary(Message):
     detail: Detail
     bill: Bill
     forecast: Forecast
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ..., bill: Bill | None = ..., forecast: Forecast | None = ...) -> None: ...
+    redacted: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ..., bill: Bill | None = ..., forecast: Forecast | None = ..., redacted: b.bool | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str
@@ -2194,7 +2196,8 @@ class ListJobsRequest(Request[ListJobsResponse]):
     brief: b.bool
     only_troubled: b.bool
     forecast: b.bool
-    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ..., generations: t.Iterable[b.int] | None = ..., brief: b.bool | None = ..., only_troubled: b.bool | None = ..., forecast: b.bool | None = ...) -> None: ...
+    with_pool: b.bool
+    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ..., generations: t.Iterable[b.int] | None = ..., brief: b.bool | None = ..., only_troubled: b.bool | None = ..., forecast: b.bool | None = ..., with_pool: b.bool | None = ...) -> None: ...
 
 class ListJobsResponse(Message):
     class Task(Message):
@@ -2485,7 +2488,8 @@ class HostsRequest(Request[HostsResponse]):
     name_contains: b.str
     labels: t.MutableSequence[Label]
     in_trouble: b.bool
-    def __init__(_self, *, hosts: t.Iterable[b.str] | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., world: b.str | None = ..., name_contains: b.str | None = ..., labels: t.Iterable[Label] | None = ..., in_trouble: b.bool | None = ...) -> None: ...
+    with_pool: b.bool
+    def __init__(_self, *, hosts: t.Iterable[b.str] | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., world: b.str | None = ..., name_contains: b.str | None = ..., labels: t.Iterable[Label] | None = ..., in_trouble: b.bool | None = ..., with_pool: b.bool | None = ...) -> None: ...
 
 class HostsResponse(Message):
     hosts: t.MutableSequence[HostView]
@@ -2542,7 +2546,9 @@ class HostedPlace(Message):
     devices: t.MutableSequence[b.str]
     owner: b.str
     drain_effect: b.int
-    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., owner: b.str | None = ..., drain_effect: b.int | None = ...) -> None: ...
+    redacted: b.bool
+    job_generation: b.int
+    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., owner: b.str | None = ..., drain_effect: b.int | None = ..., redacted: b.bool | None = ..., job_generation: b.int | None = ...) -> None: ...
 
 class ScheduleHostRequest(Request[ScheduleHostResponse]):
     meta: RequestMeta
@@ -3078,7 +3084,15 @@ class TeamLimits(Message):
     default_milli_cpus_per_gpu: b.int
     default_memory_bytes_per_gpu: b.int
     default_memory_bytes_per_cpu: b.int
-    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ..., stop_idle_after_ns: b.int | None = ..., default_milli_cpus_per_gpu: b.int | None = ..., default_memory_bytes_per_gpu: b.int | None = ..., default_memory_bytes_per_cpu: b.int | None = ...) -> None: ...
+    allowances: t.MutableSequence[UserAllowance]
+    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ..., stop_idle_after_ns: b.int | None = ..., default_milli_cpus_per_gpu: b.int | None = ..., default_memory_bytes_per_gpu: b.int | None = ..., default_memory_bytes_per_cpu: b.int | None = ..., allowances: t.Iterable[UserAllowance] | None = ...) -> None: ...
+
+class UserAllowance(Message):
+    user: b.str
+    max_gpus: b.int
+    priority: b.int
+    until_unix_ms: b.int
+    def __init__(_self, *, user: b.str | None = ..., max_gpus: b.int | None = ..., priority: b.int | None = ..., until_unix_ms: b.int | None = ...) -> None: ...
 
 class TeamRecord(Message):
     team: b.str
@@ -3086,12 +3100,20 @@ class TeamRecord(Message):
     def __init__(_self, *, team: b.str | None = ..., limits: TeamLimits | None = ...) -> None: ...
 
 class SetTeamRequest(Request[SetTeamResponse]):
+    class Allow(Message):
+        user: b.str
+        max_gpus: b.int
+        priority: b.int
+        for_ns: b.int
+        def __init__(_self, *, user: b.str | None = ..., max_gpus: b.int | None = ..., priority: b.int | None = ..., for_ns: b.int | None = ...) -> None: ...
     meta: RequestMeta
     team: b.str
     limits: TeamLimits
     reset_fields: t.MutableSequence[b.str]
     remove: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., team: b.str | None = ..., limits: TeamLimits | None = ..., reset_fields: t.Iterable[b.str] | None = ..., remove: b.bool | None = ...) -> None: ...
+    allow: SetTeamRequest.Allow
+    disallow: b.str
+    def __init__(_self, *, meta: RequestMeta | None = ..., team: b.str | None = ..., limits: TeamLimits | None = ..., reset_fields: t.Iterable[b.str] | None = ..., remove: b.bool | None = ..., allow: SetTeamRequest.Allow | None = ..., disallow: b.str | None = ...) -> None: ...
 
 class SetTeamResponse(Message):
     team: TeamView
@@ -3144,7 +3166,8 @@ class QueueRequest(Request[QueueResponse]):
     page_token: b.str
     worlds: t.MutableSequence[b.str]
     forecast: b.bool
-    def __init__(_self, *, page_size: b.int | None = ..., page_token: b.str | None = ..., worlds: t.Iterable[b.str] | None = ..., forecast: b.bool | None = ...) -> None: ...
+    with_pool: b.bool
+    def __init__(_self, *, page_size: b.int | None = ..., page_token: b.str | None = ..., worlds: t.Iterable[b.str] | None = ..., forecast: b.bool | None = ..., with_pool: b.bool | None = ...) -> None: ...
 
 class QueueResponse(Message):
     worlds: t.MutableSequence[QueuedWorld]
@@ -3169,7 +3192,10 @@ class QueuedWorld(Message):
     starts_by_unix_ms: b.int
     why: b.str
     forecast: Forecast
-    def __init__(_self, *, position: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., priority: b.int | None = ..., slots: b.int | None = ..., gpus: b.int | None = ..., waited_ns: b.int | None = ..., reserved: b.bool | None = ..., starts_by_unix_ms: b.int | None = ..., why: b.str | None = ..., forecast: Forecast | None = ...) -> None: ...
+    redacted: b.bool
+    obstacle: b.int
+    shortage: b.int
+    def __init__(_self, *, position: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., priority: b.int | None = ..., slots: b.int | None = ..., gpus: b.int | None = ..., waited_ns: b.int | None = ..., reserved: b.bool | None = ..., starts_by_unix_ms: b.int | None = ..., why: b.str | None = ..., forecast: Forecast | None = ..., redacted: b.bool | None = ..., obstacle: b.int | None = ..., shortage: b.int | None = ...) -> None: ...
 
 class Usage(Message):
     day: b.int

@@ -213,8 +213,10 @@ type Settings struct {
 	// The partition of the jobs of sbatch, salloc and srun that name none, at most 255 bytes. Those
 	// commands apply it, and the servers only store it. Empty = such jobs run on any host.
 	DefaultPartition string `protobuf:"bytes,780,opt,name=default_partition,json=defaultPartition,proto3" json:"default_partition,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// "pool": each user sees a summary of the jobs of other teams. Empty = "team": no user does.
+	Visibility    string `protobuf:"bytes,740,opt,name=visibility,proto3" json:"visibility,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -446,6 +448,13 @@ func (x *Settings) GetXidClasses() string {
 func (x *Settings) GetDefaultPartition() string {
 	if x != nil {
 		return x.DefaultPartition
+	}
+	return ""
+}
+
+func (x *Settings) GetVisibility() string {
+	if x != nil {
+		return x.Visibility
 	}
 	return ""
 }
@@ -2842,7 +2851,7 @@ var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xe1\b\n" +
+	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x82\t\n" +
 	"\bSettings\x12/\n" +
 	"\btimeouts\x18\x01 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x19\n" +
 	"\bgrace_ns\x18\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
@@ -2878,7 +2887,10 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x10promote_after_ns\x18\xfc\x02 \x01(\x03R\x0epromoteAfterNs\x12 \n" +
 	"\vxid_classes\x18\xb7\x02 \x01(\tR\n" +
 	"xidClasses\x12,\n" +
-	"\x11default_partition\x18\x8c\x06 \x01(\tR\x10defaultPartitionB\x0f\n" +
+	"\x11default_partition\x18\x8c\x06 \x01(\tR\x10defaultPartition\x12\x1f\n" +
+	"\n" +
+	"visibility\x18\xe4\x05 \x01(\tR\n" +
+	"visibilityB\x0f\n" +
 	"\r_max_grace_ns\"\x13\n" +
 	"\x11FindLeaderRequest\"l\n" +
 	"\x12FindLeaderResponse\x12-\n" +

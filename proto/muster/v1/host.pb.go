@@ -935,7 +935,9 @@ type HostsRequest struct {
 	Labels []*Label `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
 	// Only hosts that are not alive, get no new work, have failures in the last 24 hours, or have
 	// HostView.slow_jobs.
-	InTrouble     bool `protobuf:"varint,8,opt,name=in_trouble,json=inTrouble,proto3" json:"in_trouble,omitempty"`
+	InTrouble bool `protobuf:"varint,8,opt,name=in_trouble,json=inTrouble,proto3" json:"in_trouble,omitempty"`
+	// As ListJobsRequest.with_pool, for HostView.places.
+	WithPool      bool `protobuf:"varint,740,opt,name=with_pool,json=withPool,proto3" json:"with_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1022,6 +1024,13 @@ func (x *HostsRequest) GetLabels() []*Label {
 func (x *HostsRequest) GetInTrouble() bool {
 	if x != nil {
 		return x.InTrouble
+	}
+	return false
+}
+
+func (x *HostsRequest) GetWithPool() bool {
+	if x != nil {
+		return x.WithPool
 	}
 	return false
 }
@@ -1457,7 +1466,11 @@ type HostedPlace struct {
 	// As WorldView.owner.
 	Owner string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
 	// The effect of the host's planned drain on the world.
-	DrainEffect   HostedPlace_DrainEffect `protobuf:"varint,700,opt,name=drain_effect,json=drainEffect,proto3,enum=muster.v1.HostedPlace_DrainEffect" json:"drain_effect,omitempty"`
+	DrainEffect HostedPlace_DrainEffect `protobuf:"varint,700,opt,name=drain_effect,json=drainEffect,proto3,enum=muster.v1.HostedPlace_DrainEffect" json:"drain_effect,omitempty"`
+	// As JobSummary.redacted.
+	Redacted bool `protobuf:"varint,740,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// Only with `redacted`: JobSummary.generation of the job.
+	JobGeneration uint64 `protobuf:"varint,741,opt,name=job_generation,json=jobGeneration,proto3" json:"job_generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1532,6 +1545,20 @@ func (x *HostedPlace) GetDrainEffect() HostedPlace_DrainEffect {
 		return x.DrainEffect
 	}
 	return HostedPlace_DRAIN_EFFECT_UNSPECIFIED
+}
+
+func (x *HostedPlace) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
+func (x *HostedPlace) GetJobGeneration() uint64 {
+	if x != nil {
+		return x.JobGeneration
+	}
+	return 0
 }
 
 // ScheduleHostRequest opens, cordons or drains a host. A drain stops the worlds that run there.
@@ -1963,7 +1990,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05at_ns\x18\x03 \x01(\x03R\x04atNs\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\x06R\tsignature\"\xfa\x01\n" +
+	"\tsignature\x18\x05 \x01(\x06R\tsignature\"\x98\x02\n" +
 	"\fHostsRequest\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -1974,7 +2001,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\rname_contains\x18\x06 \x01(\tR\fnameContains\x12(\n" +
 	"\x06labels\x18\a \x03(\v2\x10.muster.v1.LabelR\x06labels\x12\x1d\n" +
 	"\n" +
-	"in_trouble\x18\b \x01(\bR\tinTrouble\"\xe9\x01\n" +
+	"in_trouble\x18\b \x01(\bR\tinTrouble\x12\x1c\n" +
+	"\twith_pool\x18\xe4\x05 \x01(\bR\bwithPool\"\xe9\x01\n" +
 	"\rHostsResponse\x12)\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x13.muster.v1.HostViewR\x05hosts\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
@@ -2019,7 +2047,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x15measured_memory_bytes\x18\xd8\x04 \x01(\x04R\x13measuredMemoryBytes\x12$\n" +
 	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\x120\n" +
 	"\btimeouts\x18\xee\x05 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12*\n" +
-	"\x10follows_settings\x18\xef\x05 \x01(\bR\x0ffollowsSettings\"\xaf\x02\n" +
+	"\x10follows_settings\x18\xef\x05 \x01(\bR\x0ffollowsSettings\"\xf4\x02\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
@@ -2027,7 +2055,9 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05ranks\x18\x03 \x01(\rR\x05ranks\x12\x18\n" +
 	"\adevices\x18\x04 \x03(\tR\adevices\x12\x15\n" +
 	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\x12F\n" +
-	"\fdrain_effect\x18\xbc\x05 \x01(\x0e2\".muster.v1.HostedPlace.DrainEffectR\vdrainEffect\"\\\n" +
+	"\fdrain_effect\x18\xbc\x05 \x01(\x0e2\".muster.v1.HostedPlace.DrainEffectR\vdrainEffect\x12\x1b\n" +
+	"\bredacted\x18\xe4\x05 \x01(\bR\bredacted\x12&\n" +
+	"\x0ejob_generation\x18\xe5\x05 \x01(\x04R\rjobGeneration\"\\\n" +
 	"\vDrainEffect\x12\x1c\n" +
 	"\x18DRAIN_EFFECT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11DRAIN_EFFECT_STOP\x10\x01\x12\x18\n" +

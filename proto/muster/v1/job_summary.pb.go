@@ -296,7 +296,10 @@ type JobSummary struct {
 	// The resources that it was granted and has used. Absent for a living job in a brief listing.
 	Bill *Bill `protobuf:"bytes,700,opt,name=bill,proto3" json:"bill,omitempty"`
 	// On request: when the job, or its next waiting part, will probably start; absent if unknown.
-	Forecast      *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	Forecast *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// The job is another team's, so only its number, owner, state, size, hosts and times are set.
+	// `reason` names only the kind of reason for which it waits. See ListJobsRequest.with_pool.
+	Redacted      bool `protobuf:"varint,740,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -646,6 +649,13 @@ func (x *JobSummary) GetForecast() *Forecast {
 	return nil
 }
 
+func (x *JobSummary) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
 // ImagePull is the progress of the host that is furthest behind with the image of a job.
 type ImagePull struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -755,7 +765,10 @@ type ListJobsRequest struct {
 	// Only those with JobSummary.trouble.
 	OnlyTroubled bool `protobuf:"varint,530,opt,name=only_troubled,json=onlyTroubled,proto3" json:"only_troubled,omitempty"`
 	// Also ask for JobSummary.forecast. The leader computes forecasts only on request.
-	Forecast      bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	Forecast bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// Also the jobs of other teams, redacted, if Settings.visibility is "pool". They meet no
+	// condition on labels, names or trouble. SDKs leave the field out under older rules.
+	WithPool      bool `protobuf:"varint,740,opt,name=with_pool,json=withPool,proto3" json:"with_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -870,6 +883,13 @@ func (x *ListJobsRequest) GetOnlyTroubled() bool {
 func (x *ListJobsRequest) GetForecast() bool {
 	if x != nil {
 		return x.Forecast
+	}
+	return false
+}
+
+func (x *ListJobsRequest) GetWithPool() bool {
+	if x != nil {
+		return x.WithPool
 	}
 	return false
 }
@@ -1549,7 +1569,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\x81\x11\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\x9e\x11\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -1603,7 +1623,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"latest_run\x18\xe3\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12*\n" +
 	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x12$\n" +
 	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x120\n" +
-	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x1a\x8b\x01\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x12\x1b\n" +
+	"\bredacted\x18\xe4\x05 \x01(\bR\bredacted\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1638,7 +1659,7 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\atrouble\x18\x05 \x01(\tR\atrouble\"\x88\x03\n" +
+	"\atrouble\x18\x05 \x01(\tR\atrouble\"\xa6\x03\n" +
 	"\x0fListJobsRequest\x12\x12\n" +
 	"\x04mine\x18\x01 \x01(\bR\x04mine\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
@@ -1652,7 +1673,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\vgenerations\x18\xfe\x03 \x03(\x04R\vgenerations\x12\x15\n" +
 	"\x05brief\x18\xff\x03 \x01(\bR\x05brief\x12$\n" +
 	"\ronly_troubled\x18\x92\x04 \x01(\bR\fonlyTroubled\x12\x1b\n" +
-	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\"\xbc\x02\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\x12\x1c\n" +
+	"\twith_pool\x18\xe4\x05 \x01(\bR\bwithPool\"\xbc\x02\n" +
 	"\x10ListJobsResponse\x12)\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x15.muster.v1.JobSummaryR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +

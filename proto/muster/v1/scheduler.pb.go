@@ -71,7 +71,7 @@ func (x Postpone_Hosts) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Postpone_Hosts.Descriptor instead.
 func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{23, 0}
 }
 
 // TeamLimits is what the worlds of a team may hold together. Worlds that only run on hosts reserved
@@ -105,8 +105,10 @@ type TeamLimits struct {
 	DefaultMemoryBytesPerGpu uint64 `protobuf:"varint,601,opt,name=default_memory_bytes_per_gpu,json=defaultMemoryBytesPerGpu,proto3" json:"default_memory_bytes_per_gpu,omitempty"`
 	// Memory for each CPU of such a rank, unless the default for GPUs applies; 0 = no default.
 	DefaultMemoryBytesPerCpu uint64 `protobuf:"varint,602,opt,name=default_memory_bytes_per_cpu,json=defaultMemoryBytesPerCpu,proto3" json:"default_memory_bytes_per_cpu,omitempty"`
-	unknownFields            protoimpl.UnknownFields
-	sizeCache                protoimpl.SizeCache
+	// Sorted by user; at most 64. Only SetTeamRequest.allow and .disallow change them.
+	Allowances    []*UserAllowance `protobuf:"bytes,740,rep,name=allowances,proto3" json:"allowances,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TeamLimits) Reset() {
@@ -230,6 +232,86 @@ func (x *TeamLimits) GetDefaultMemoryBytesPerCpu() uint64 {
 	return 0
 }
 
+func (x *TeamLimits) GetAllowances() []*UserAllowance {
+	if x != nil {
+		return x.Allowances
+	}
+	return nil
+}
+
+// UserAllowance lets one user of a team have more than the others, until a date.
+type UserAllowance struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the user's identity.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// Replaces TeamLimits.max_gpus_per_user for this user; absent = that limit stays.
+	MaxGpus *uint32 `protobuf:"varint,2,opt,name=max_gpus,json=maxGpus,proto3,oneof" json:"max_gpus,omitempty"`
+	// The highest priority that the user may give to their own jobs; not negative.
+	Priority int32 `protobuf:"varint,3,opt,name=priority,proto3" json:"priority,omitempty"`
+	// When it ends, in Unix milliseconds by the leader's wall clock.
+	UntilUnixMs   int64 `protobuf:"varint,4,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserAllowance) Reset() {
+	*x = UserAllowance{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserAllowance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserAllowance) ProtoMessage() {}
+
+func (x *UserAllowance) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserAllowance.ProtoReflect.Descriptor instead.
+func (*UserAllowance) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UserAllowance) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *UserAllowance) GetMaxGpus() uint32 {
+	if x != nil && x.MaxGpus != nil {
+		return *x.MaxGpus
+	}
+	return 0
+}
+
+func (x *UserAllowance) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *UserAllowance) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
 // TeamRecord is a team for which limits were set.
 type TeamRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -243,7 +325,7 @@ type TeamRecord struct {
 
 func (x *TeamRecord) Reset() {
 	*x = TeamRecord{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[1]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -255,7 +337,7 @@ func (x *TeamRecord) String() string {
 func (*TeamRecord) ProtoMessage() {}
 
 func (x *TeamRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[1]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -268,7 +350,7 @@ func (x *TeamRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TeamRecord.ProtoReflect.Descriptor instead.
 func (*TeamRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{1}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *TeamRecord) GetTeam() string {
@@ -297,14 +379,18 @@ type SetTeamRequest struct {
 	// Fields of TeamLimits that are cleared before `limits` is merged, such as "max_gpus".
 	ResetFields []string `protobuf:"bytes,3,rep,name=reset_fields,json=resetFields,proto3" json:"reset_fields,omitempty"`
 	// Remove all limits and the weight. Set neither `limits` nor `reset_fields`.
-	Remove        bool `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`
+	Remove bool `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`
+	// Grant an allowance. Set none of `limits`, `reset_fields`, `remove` and `disallow`.
+	Allow *SetTeamRequest_Allow `protobuf:"bytes,740,opt,name=allow,proto3" json:"allow,omitempty"`
+	// End the allowance of this user. Set none of `limits`, `reset_fields`, `remove` and `allow`.
+	Disallow      string `protobuf:"bytes,741,opt,name=disallow,proto3" json:"disallow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetTeamRequest) Reset() {
 	*x = SetTeamRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[2]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -316,7 +402,7 @@ func (x *SetTeamRequest) String() string {
 func (*SetTeamRequest) ProtoMessage() {}
 
 func (x *SetTeamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[2]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -329,7 +415,7 @@ func (x *SetTeamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTeamRequest.ProtoReflect.Descriptor instead.
 func (*SetTeamRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SetTeamRequest) GetMeta() *RequestMeta {
@@ -367,6 +453,20 @@ func (x *SetTeamRequest) GetRemove() bool {
 	return false
 }
 
+func (x *SetTeamRequest) GetAllow() *SetTeamRequest_Allow {
+	if x != nil {
+		return x.Allow
+	}
+	return nil
+}
+
+func (x *SetTeamRequest) GetDisallow() string {
+	if x != nil {
+		return x.Disallow
+	}
+	return ""
+}
+
 // SetTeamResponse describes the team after the request.
 type SetTeamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -380,7 +480,7 @@ type SetTeamResponse struct {
 
 func (x *SetTeamResponse) Reset() {
 	*x = SetTeamResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[3]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +492,7 @@ func (x *SetTeamResponse) String() string {
 func (*SetTeamResponse) ProtoMessage() {}
 
 func (x *SetTeamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[3]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +505,7 @@ func (x *SetTeamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTeamResponse.ProtoReflect.Descriptor instead.
 func (*SetTeamResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SetTeamResponse) GetTeam() *TeamView {
@@ -433,7 +533,7 @@ type TeamsRequest struct {
 
 func (x *TeamsRequest) Reset() {
 	*x = TeamsRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[4]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -445,7 +545,7 @@ func (x *TeamsRequest) String() string {
 func (*TeamsRequest) ProtoMessage() {}
 
 func (x *TeamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[4]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -458,7 +558,7 @@ func (x *TeamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TeamsRequest.ProtoReflect.Descriptor instead.
 func (*TeamsRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TeamsRequest) GetStale() bool {
@@ -483,7 +583,7 @@ type TeamsResponse struct {
 
 func (x *TeamsResponse) Reset() {
 	*x = TeamsResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[5]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -495,7 +595,7 @@ func (x *TeamsResponse) String() string {
 func (*TeamsResponse) ProtoMessage() {}
 
 func (x *TeamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[5]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -508,7 +608,7 @@ func (x *TeamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TeamsResponse.ProtoReflect.Descriptor instead.
 func (*TeamsResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TeamsResponse) GetTeams() []*TeamView {
@@ -549,7 +649,7 @@ type TeamView struct {
 
 func (x *TeamView) Reset() {
 	*x = TeamView{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[6]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -561,7 +661,7 @@ func (x *TeamView) String() string {
 func (*TeamView) ProtoMessage() {}
 
 func (x *TeamView) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[6]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -574,7 +674,7 @@ func (x *TeamView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TeamView.ProtoReflect.Descriptor instead.
 func (*TeamView) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TeamView) GetTeam() string {
@@ -622,7 +722,7 @@ type SetTimeLimitRequest struct {
 
 func (x *SetTimeLimitRequest) Reset() {
 	*x = SetTimeLimitRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[7]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +734,7 @@ func (x *SetTimeLimitRequest) String() string {
 func (*SetTimeLimitRequest) ProtoMessage() {}
 
 func (x *SetTimeLimitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[7]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +747,7 @@ func (x *SetTimeLimitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeLimitRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeLimitRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetTimeLimitRequest) GetMeta() *RequestMeta {
@@ -691,7 +791,7 @@ type SetTimeLimitResponse struct {
 
 func (x *SetTimeLimitResponse) Reset() {
 	*x = SetTimeLimitResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[8]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -703,7 +803,7 @@ func (x *SetTimeLimitResponse) String() string {
 func (*SetTimeLimitResponse) ProtoMessage() {}
 
 func (x *SetTimeLimitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[8]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -716,7 +816,7 @@ func (x *SetTimeLimitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeLimitResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeLimitResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SetTimeLimitResponse) GetTimeUsedNs() int64 {
@@ -751,7 +851,7 @@ type SetPriorityRequest struct {
 
 func (x *SetPriorityRequest) Reset() {
 	*x = SetPriorityRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +863,7 @@ func (x *SetPriorityRequest) String() string {
 func (*SetPriorityRequest) ProtoMessage() {}
 
 func (x *SetPriorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +876,7 @@ func (x *SetPriorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPriorityRequest.ProtoReflect.Descriptor instead.
 func (*SetPriorityRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetPriorityRequest) GetMeta() *RequestMeta {
@@ -820,7 +920,7 @@ type SetPriorityResponse struct {
 
 func (x *SetPriorityResponse) Reset() {
 	*x = SetPriorityResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +932,7 @@ func (x *SetPriorityResponse) String() string {
 func (*SetPriorityResponse) ProtoMessage() {}
 
 func (x *SetPriorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +945,7 @@ func (x *SetPriorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPriorityResponse.ProtoReflect.Descriptor instead.
 func (*SetPriorityResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetPriorityResponse) GetIsJob() bool {
@@ -873,14 +973,16 @@ type QueueRequest struct {
 	// Only these worlds, at most 1,000; empty = all.
 	Worlds []string `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
 	// Also ask for QueuedWorld.forecast. The leader computes forecasts only on request.
-	Forecast      bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	Forecast bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// As ListJobsRequest.with_pool. Such worlds match no name in `worlds`.
+	WithPool      bool `protobuf:"varint,740,opt,name=with_pool,json=withPool,proto3" json:"with_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueRequest) Reset() {
 	*x = QueueRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +994,7 @@ func (x *QueueRequest) String() string {
 func (*QueueRequest) ProtoMessage() {}
 
 func (x *QueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1007,7 @@ func (x *QueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRequest.ProtoReflect.Descriptor instead.
 func (*QueueRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QueueRequest) GetPageSize() uint32 {
@@ -936,6 +1038,13 @@ func (x *QueueRequest) GetForecast() bool {
 	return false
 }
 
+func (x *QueueRequest) GetWithPool() bool {
+	if x != nil {
+		return x.WithPool
+	}
+	return false
+}
+
 // QueueResponse is one page of the queue.
 type QueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -957,7 +1066,7 @@ type QueueResponse struct {
 
 func (x *QueueResponse) Reset() {
 	*x = QueueResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -969,7 +1078,7 @@ func (x *QueueResponse) String() string {
 func (*QueueResponse) ProtoMessage() {}
 
 func (x *QueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -982,7 +1091,7 @@ func (x *QueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResponse.ProtoReflect.Descriptor instead.
 func (*QueueResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *QueueResponse) GetWorlds() []*QueuedWorld {
@@ -1056,14 +1165,20 @@ type QueuedWorld struct {
 	// Why it waits, in words.
 	Why string `protobuf:"bytes,12,opt,name=why,proto3" json:"why,omitempty"`
 	// With QueueRequest.forecast: when it will probably start; absent if that is unknown.
-	Forecast      *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	Forecast *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// As JobSummary.redacted. `why` then names only the kind of reason.
+	Redacted bool `protobuf:"varint,740,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// Only with `redacted`: as JobSummary.obstacle.
+	Obstacle JobSummary_Obstacle `protobuf:"varint,741,opt,name=obstacle,proto3,enum=muster.v1.JobSummary_Obstacle" json:"obstacle,omitempty"`
+	// Only with `redacted`: as JobSummary.shortage.
+	Shortage      JobSummary_Shortage `protobuf:"varint,742,opt,name=shortage,proto3,enum=muster.v1.JobSummary_Shortage" json:"shortage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueuedWorld) Reset() {
 	*x = QueuedWorld{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1075,7 +1190,7 @@ func (x *QueuedWorld) String() string {
 func (*QueuedWorld) ProtoMessage() {}
 
 func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1088,7 +1203,7 @@ func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedWorld.ProtoReflect.Descriptor instead.
 func (*QueuedWorld) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *QueuedWorld) GetPosition() uint32 {
@@ -1182,6 +1297,27 @@ func (x *QueuedWorld) GetForecast() *Forecast {
 	return nil
 }
 
+func (x *QueuedWorld) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
+func (x *QueuedWorld) GetObstacle() JobSummary_Obstacle {
+	if x != nil {
+		return x.Obstacle
+	}
+	return JobSummary_OBSTACLE_UNSPECIFIED
+}
+
+func (x *QueuedWorld) GetShortage() JobSummary_Shortage {
+	if x != nil {
+		return x.Shortage
+	}
+	return JobSummary_SHORTAGE_UNSPECIFIED
+}
+
 // Usage is what worlds have held over time. GPUs and slots count from the placement of a world
 // until it gives them up.
 type Usage struct {
@@ -1216,7 +1352,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1364,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1377,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Usage) GetDay() uint32 {
@@ -1343,7 +1479,7 @@ type GPUFindings struct {
 
 func (x *GPUFindings) Reset() {
 	*x = GPUFindings{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1355,7 +1491,7 @@ func (x *GPUFindings) String() string {
 func (*GPUFindings) ProtoMessage() {}
 
 func (x *GPUFindings) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1368,7 +1504,7 @@ func (x *GPUFindings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUFindings.ProtoReflect.Descriptor instead.
 func (*GPUFindings) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GPUFindings) GetNumber() uint64 {
@@ -1409,7 +1545,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1421,7 +1557,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1434,7 +1570,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UsageRequest) GetSinceUnixMs() int64 {
@@ -1484,7 +1620,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1632,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1645,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UsageResponse) GetTotals() []*Usage {
@@ -1575,7 +1711,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1587,7 +1723,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1600,7 +1736,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Place) GetGeneration() uint64 {
@@ -1664,7 +1800,7 @@ type PlaceGang struct {
 
 func (x *PlaceGang) Reset() {
 	*x = PlaceGang{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1812,7 @@ func (x *PlaceGang) String() string {
 func (*PlaceGang) ProtoMessage() {}
 
 func (x *PlaceGang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1825,7 @@ func (x *PlaceGang) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceGang.ProtoReflect.Descriptor instead.
 func (*PlaceGang) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PlaceGang) GetPlaces() []*Place {
@@ -1720,7 +1856,7 @@ type Preempt struct {
 
 func (x *Preempt) Reset() {
 	*x = Preempt{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1732,7 +1868,7 @@ func (x *Preempt) String() string {
 func (*Preempt) ProtoMessage() {}
 
 func (x *Preempt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1745,7 +1881,7 @@ func (x *Preempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preempt.ProtoReflect.Descriptor instead.
 func (*Preempt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Preempt) GetPlace() *Place {
@@ -1800,7 +1936,7 @@ type Grow struct {
 
 func (x *Grow) Reset() {
 	*x = Grow{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +1948,7 @@ func (x *Grow) String() string {
 func (*Grow) ProtoMessage() {}
 
 func (x *Grow) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +1961,7 @@ func (x *Grow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grow.ProtoReflect.Descriptor instead.
 func (*Grow) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Grow) GetGeneration() uint64 {
@@ -1890,7 +2026,7 @@ type Postpone struct {
 
 func (x *Postpone) Reset() {
 	*x = Postpone{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1902,7 +2038,7 @@ func (x *Postpone) String() string {
 func (*Postpone) ProtoMessage() {}
 
 func (x *Postpone) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +2051,7 @@ func (x *Postpone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Postpone.ProtoReflect.Descriptor instead.
 func (*Postpone) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Postpone) GetGeneration() uint64 {
@@ -1953,6 +2089,79 @@ func (x *Postpone) GetSpare() []uint64 {
 	return nil
 }
 
+// Allow grants a UserAllowance, which replaces an earlier one of that user.
+type SetTeamRequest_Allow struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As UserAllowance.user. It must be a user or an operator of the team.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// As UserAllowance.max_gpus.
+	MaxGpus *uint32 `protobuf:"varint,2,opt,name=max_gpus,json=maxGpus,proto3,oneof" json:"max_gpus,omitempty"`
+	// As UserAllowance.priority.
+	Priority int32 `protobuf:"varint,3,opt,name=priority,proto3" json:"priority,omitempty"`
+	// How long the allowance lasts, in nanoseconds; 1 second to 365 days.
+	ForNs         int64 `protobuf:"varint,4,opt,name=for_ns,json=forNs,proto3" json:"for_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetTeamRequest_Allow) Reset() {
+	*x = SetTeamRequest_Allow{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetTeamRequest_Allow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetTeamRequest_Allow) ProtoMessage() {}
+
+func (x *SetTeamRequest_Allow) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetTeamRequest_Allow.ProtoReflect.Descriptor instead.
+func (*SetTeamRequest_Allow) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{3, 0}
+}
+
+func (x *SetTeamRequest_Allow) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SetTeamRequest_Allow) GetMaxGpus() uint32 {
+	if x != nil && x.MaxGpus != nil {
+		return *x.MaxGpus
+	}
+	return 0
+}
+
+func (x *SetTeamRequest_Allow) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *SetTeamRequest_Allow) GetForNs() int64 {
+	if x != nil {
+		return x.ForNs
+	}
+	return 0
+}
+
 // Idle is a world whose GPUs are all idle. A replica stands for its whole job.
 type GPUFindings_Idle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1966,7 +2175,7 @@ type GPUFindings_Idle struct {
 
 func (x *GPUFindings_Idle) Reset() {
 	*x = GPUFindings_Idle{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2187,7 @@ func (x *GPUFindings_Idle) String() string {
 func (*GPUFindings_Idle) ProtoMessage() {}
 
 func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2200,7 @@ func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUFindings_Idle.ProtoReflect.Descriptor instead.
 func (*GPUFindings_Idle) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *GPUFindings_Idle) GetGeneration() uint64 {
@@ -2012,7 +2221,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/system.proto\"\x8e\x05\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/system.proto\"\xc9\x05\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -2027,24 +2236,41 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x12stop_idle_after_ns\x18\xd5\x02 \x01(\x03R\x0fstopIdleAfterNs\x12;\n" +
 	"\x1adefault_milli_cpus_per_gpu\x18\xd8\x04 \x01(\rR\x16defaultMilliCpusPerGpu\x12?\n" +
 	"\x1cdefault_memory_bytes_per_gpu\x18\xd9\x04 \x01(\x04R\x18defaultMemoryBytesPerGpu\x12?\n" +
-	"\x1cdefault_memory_bytes_per_cpu\x18\xda\x04 \x01(\x04R\x18defaultMemoryBytesPerCpuB\a\n" +
+	"\x1cdefault_memory_bytes_per_cpu\x18\xda\x04 \x01(\x04R\x18defaultMemoryBytesPerCpu\x129\n" +
+	"\n" +
+	"allowances\x18\xe4\x05 \x03(\v2\x18.muster.v1.UserAllowanceR\n" +
+	"allowancesB\a\n" +
 	"\x05_gpusB\v\n" +
 	"\t_max_gpusB\b\n" +
 	"\x06_slotsB\f\n" +
 	"\n" +
 	"_max_slotsB\x14\n" +
 	"\x12_max_gpus_per_userB\x15\n" +
-	"\x13_max_slots_per_user\"O\n" +
+	"\x13_max_slots_per_user\"\x90\x01\n" +
+	"\rUserAllowance\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1e\n" +
+	"\bmax_gpus\x18\x02 \x01(\rH\x00R\amaxGpus\x88\x01\x01\x12\x1a\n" +
+	"\bpriority\x18\x03 \x01(\x05R\bpriority\x12\"\n" +
+	"\runtil_unix_ms\x18\x04 \x01(\x03R\vuntilUnixMsB\v\n" +
+	"\t_max_gpus\"O\n" +
 	"\n" +
 	"TeamRecord\x12\x12\n" +
 	"\x04team\x18\x01 \x01(\tR\x04team\x12-\n" +
-	"\x06limits\x18\x02 \x01(\v2\x15.muster.v1.TeamLimitsR\x06limits\"\xbb\x01\n" +
+	"\x06limits\x18\x02 \x01(\v2\x15.muster.v1.TeamLimitsR\x06limits\"\x8d\x03\n" +
 	"\x0eSetTeamRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x13\n" +
 	"\x04team\x18\xc8\x01 \x01(\tR\x04team\x12-\n" +
 	"\x06limits\x18\x02 \x01(\v2\x15.muster.v1.TeamLimitsR\x06limits\x12!\n" +
 	"\freset_fields\x18\x03 \x03(\tR\vresetFields\x12\x16\n" +
-	"\x06remove\x18\x04 \x01(\bR\x06remove\"R\n" +
+	"\x06remove\x18\x04 \x01(\bR\x06remove\x126\n" +
+	"\x05allow\x18\xe4\x05 \x01(\v2\x1f.muster.v1.SetTeamRequest.AllowR\x05allow\x12\x1b\n" +
+	"\bdisallow\x18\xe5\x05 \x01(\tR\bdisallow\x1a{\n" +
+	"\x05Allow\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1e\n" +
+	"\bmax_gpus\x18\x02 \x01(\rH\x00R\amaxGpus\x88\x01\x01\x12\x1a\n" +
+	"\bpriority\x18\x03 \x01(\x05R\bpriority\x12\x15\n" +
+	"\x06for_ns\x18\x04 \x01(\x03R\x05forNsB\v\n" +
+	"\t_max_gpus\"R\n" +
 	"\x0fSetTeamResponse\x12'\n" +
 	"\x04team\x18\x01 \x01(\v2\x13.muster.v1.TeamViewR\x04team\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"$\n" +
@@ -2079,20 +2305,21 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\bpriority\x18\x03 \x01(\x05R\bpriority\"D\n" +
 	"\x13SetPriorityResponse\x12\x15\n" +
 	"\x06is_job\x18\x01 \x01(\bR\x05isJob\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\x7f\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x9d\x01\n" +
 	"\fQueueRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x16\n" +
 	"\x06worlds\x18\x03 \x03(\tR\x06worlds\x12\x1b\n" +
-	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\"\xf6\x01\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\x12\x1c\n" +
+	"\twith_pool\x18\xe4\x05 \x01(\bR\bwithPool\"\xf6\x01\n" +
 	"\rQueueResponse\x12.\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x16.muster.v1.QueuedWorldR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\rR\x05total\x12\x12\n" +
 	"\x04fair\x18\x04 \x01(\bR\x04fair\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x05 \x01(\x03R\tnowUnixMs\x12C\n" +
-	"\x0fforecast_status\x18\xd0\x05 \x01(\v2\x19.muster.v1.ForecastStatusR\x0eforecastStatus\"\xf7\x02\n" +
+	"\x0fforecast_status\x18\xd0\x05 \x01(\v2\x19.muster.v1.ForecastStatusR\x0eforecastStatus\"\x8e\x04\n" +
 	"\vQueuedWorld\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x1e\n" +
@@ -2109,7 +2336,10 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	" \x01(\bR\breserved\x12)\n" +
 	"\x11starts_by_unix_ms\x18\v \x01(\x03R\x0estartsByUnixMs\x12\x10\n" +
 	"\x03why\x18\f \x01(\tR\x03why\x120\n" +
-	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\"\xf4\x02\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x12\x1b\n" +
+	"\bredacted\x18\xe4\x05 \x01(\bR\bredacted\x12;\n" +
+	"\bobstacle\x18\xe5\x05 \x01(\x0e2\x1e.muster.v1.JobSummary.ObstacleR\bobstacle\x12;\n" +
+	"\bshortage\x18\xe6\x05 \x01(\x0e2\x1e.muster.v1.JobSummary.ShortageR\bshortage\"\xf4\x02\n" +
 	"\x05Usage\x12\x10\n" +
 	"\x03day\x18\x01 \x01(\rR\x03day\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
@@ -2199,67 +2429,75 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_muster_v1_scheduler_proto_goTypes = []any{
 	(Postpone_Hosts)(0),          // 0: muster.v1.Postpone.Hosts
 	(*TeamLimits)(nil),           // 1: muster.v1.TeamLimits
-	(*TeamRecord)(nil),           // 2: muster.v1.TeamRecord
-	(*SetTeamRequest)(nil),       // 3: muster.v1.SetTeamRequest
-	(*SetTeamResponse)(nil),      // 4: muster.v1.SetTeamResponse
-	(*TeamsRequest)(nil),         // 5: muster.v1.TeamsRequest
-	(*TeamsResponse)(nil),        // 6: muster.v1.TeamsResponse
-	(*TeamView)(nil),             // 7: muster.v1.TeamView
-	(*SetTimeLimitRequest)(nil),  // 8: muster.v1.SetTimeLimitRequest
-	(*SetTimeLimitResponse)(nil), // 9: muster.v1.SetTimeLimitResponse
-	(*SetPriorityRequest)(nil),   // 10: muster.v1.SetPriorityRequest
-	(*SetPriorityResponse)(nil),  // 11: muster.v1.SetPriorityResponse
-	(*QueueRequest)(nil),         // 12: muster.v1.QueueRequest
-	(*QueueResponse)(nil),        // 13: muster.v1.QueueResponse
-	(*QueuedWorld)(nil),          // 14: muster.v1.QueuedWorld
-	(*Usage)(nil),                // 15: muster.v1.Usage
-	(*GPUFindings)(nil),          // 16: muster.v1.GPUFindings
-	(*UsageRequest)(nil),         // 17: muster.v1.UsageRequest
-	(*UsageResponse)(nil),        // 18: muster.v1.UsageResponse
-	(*Place)(nil),                // 19: muster.v1.Place
-	(*PlaceGang)(nil),            // 20: muster.v1.PlaceGang
-	(*Preempt)(nil),              // 21: muster.v1.Preempt
-	(*Grow)(nil),                 // 22: muster.v1.Grow
-	(*Postpone)(nil),             // 23: muster.v1.Postpone
-	(*GPUFindings_Idle)(nil),     // 24: muster.v1.GPUFindings.Idle
-	(*RequestMeta)(nil),          // 25: muster.v1.RequestMeta
-	(*Staleness)(nil),            // 26: muster.v1.Staleness
-	(*ForecastStatus)(nil),       // 27: muster.v1.ForecastStatus
-	(*Forecast)(nil),             // 28: muster.v1.Forecast
-	(*TimeAccount)(nil),          // 29: muster.v1.TimeAccount
+	(*UserAllowance)(nil),        // 2: muster.v1.UserAllowance
+	(*TeamRecord)(nil),           // 3: muster.v1.TeamRecord
+	(*SetTeamRequest)(nil),       // 4: muster.v1.SetTeamRequest
+	(*SetTeamResponse)(nil),      // 5: muster.v1.SetTeamResponse
+	(*TeamsRequest)(nil),         // 6: muster.v1.TeamsRequest
+	(*TeamsResponse)(nil),        // 7: muster.v1.TeamsResponse
+	(*TeamView)(nil),             // 8: muster.v1.TeamView
+	(*SetTimeLimitRequest)(nil),  // 9: muster.v1.SetTimeLimitRequest
+	(*SetTimeLimitResponse)(nil), // 10: muster.v1.SetTimeLimitResponse
+	(*SetPriorityRequest)(nil),   // 11: muster.v1.SetPriorityRequest
+	(*SetPriorityResponse)(nil),  // 12: muster.v1.SetPriorityResponse
+	(*QueueRequest)(nil),         // 13: muster.v1.QueueRequest
+	(*QueueResponse)(nil),        // 14: muster.v1.QueueResponse
+	(*QueuedWorld)(nil),          // 15: muster.v1.QueuedWorld
+	(*Usage)(nil),                // 16: muster.v1.Usage
+	(*GPUFindings)(nil),          // 17: muster.v1.GPUFindings
+	(*UsageRequest)(nil),         // 18: muster.v1.UsageRequest
+	(*UsageResponse)(nil),        // 19: muster.v1.UsageResponse
+	(*Place)(nil),                // 20: muster.v1.Place
+	(*PlaceGang)(nil),            // 21: muster.v1.PlaceGang
+	(*Preempt)(nil),              // 22: muster.v1.Preempt
+	(*Grow)(nil),                 // 23: muster.v1.Grow
+	(*Postpone)(nil),             // 24: muster.v1.Postpone
+	(*SetTeamRequest_Allow)(nil), // 25: muster.v1.SetTeamRequest.Allow
+	(*GPUFindings_Idle)(nil),     // 26: muster.v1.GPUFindings.Idle
+	(*RequestMeta)(nil),          // 27: muster.v1.RequestMeta
+	(*Staleness)(nil),            // 28: muster.v1.Staleness
+	(*ForecastStatus)(nil),       // 29: muster.v1.ForecastStatus
+	(*Forecast)(nil),             // 30: muster.v1.Forecast
+	(JobSummary_Obstacle)(0),     // 31: muster.v1.JobSummary.Obstacle
+	(JobSummary_Shortage)(0),     // 32: muster.v1.JobSummary.Shortage
+	(*TimeAccount)(nil),          // 33: muster.v1.TimeAccount
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
-	1,  // 0: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	25, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
-	1,  // 2: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
-	7,  // 3: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
-	7,  // 4: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	26, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
-	1,  // 6: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	25, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
-	25, // 8: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
-	14, // 9: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	27, // 10: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
-	28, // 11: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
-	29, // 12: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
-	24, // 13: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
-	15, // 14: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
-	15, // 15: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	15, // 16: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	26, // 17: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	19, // 18: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	19, // 19: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	19, // 20: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 21: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	2,  // 0: muster.v1.TeamLimits.allowances:type_name -> muster.v1.UserAllowance
+	1,  // 1: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
+	27, // 2: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	1,  // 3: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
+	25, // 4: muster.v1.SetTeamRequest.allow:type_name -> muster.v1.SetTeamRequest.Allow
+	8,  // 5: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
+	8,  // 6: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
+	28, // 7: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	1,  // 8: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
+	27, // 9: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	27, // 10: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
+	15, // 11: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
+	29, // 12: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
+	30, // 13: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
+	31, // 14: muster.v1.QueuedWorld.obstacle:type_name -> muster.v1.JobSummary.Obstacle
+	32, // 15: muster.v1.QueuedWorld.shortage:type_name -> muster.v1.JobSummary.Shortage
+	33, // 16: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
+	26, // 17: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
+	16, // 18: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
+	16, // 19: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	16, // 20: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	28, // 21: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	20, // 22: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	20, // 23: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	20, // 24: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 25: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -2269,16 +2507,19 @@ func file_muster_v1_scheduler_proto_init() {
 	}
 	file_muster_v1_account_proto_init()
 	file_muster_v1_forecast_proto_init()
+	file_muster_v1_job_summary_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_scheduler_proto_msgTypes[0].OneofWrappers = []any{}
-	file_muster_v1_scheduler_proto_msgTypes[21].OneofWrappers = []any{}
+	file_muster_v1_scheduler_proto_msgTypes[1].OneofWrappers = []any{}
+	file_muster_v1_scheduler_proto_msgTypes[22].OneofWrappers = []any{}
+	file_muster_v1_scheduler_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1151,9 +1151,11 @@ type JobRecord struct {
 	// The generation that was drawn at its last retry, for its order among namesakes; 0 before that.
 	Arrival uint64 `protobuf:"varint,442,opt,name=arrival,proto3" json:"arrival,omitempty"`
 	// As WorldRecord.outbox, for the whole job.
-	Outbox        *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Outbox *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
+	// As WorldRecord.priority_by_allowance, for the priorities in its spec.
+	PriorityByAllowance bool `protobuf:"varint,740,opt,name=priority_by_allowance,json=priorityByAllowance,proto3" json:"priority_by_allowance,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *JobRecord) Reset() {
@@ -1401,6 +1403,13 @@ func (x *JobRecord) GetOutbox() *Outbox {
 		return x.Outbox
 	}
 	return nil
+}
+
+func (x *JobRecord) GetPriorityByAllowance() bool {
+	if x != nil {
+		return x.PriorityByAllowance
+	}
+	return false
 }
 
 // TaskHosts records how the tasks of an array have ended on each host.
@@ -2365,9 +2374,11 @@ type WorldRecord struct {
 	// Absent until a world outside of any job has had an occasion of WorldSpec.mail.
 	Outbox *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
 	// Absent unless a host has refused it with Exit.host_is_late since it was last Live.
-	LateHosts     *LateHosts `protobuf:"bytes,700,opt,name=late_hosts,json=lateHosts,proto3" json:"late_hosts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LateHosts *LateHosts `protobuf:"bytes,700,opt,name=late_hosts,json=lateHosts,proto3" json:"late_hosts,omitempty"`
+	// Its priority above 0 rests on a UserAllowance of its owner, and not on an administrator's word.
+	PriorityByAllowance bool `protobuf:"varint,740,opt,name=priority_by_allowance,json=priorityByAllowance,proto3" json:"priority_by_allowance,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -3063,6 +3074,13 @@ func (x *WorldRecord) GetLateHosts() *LateHosts {
 		return x.LateHosts
 	}
 	return nil
+}
+
+func (x *WorldRecord) GetPriorityByAllowance() bool {
+	if x != nil {
+		return x.PriorityByAllowance
+	}
+	return false
 }
 
 // LateHosts are the hosts that have refused a world, since their machines were still starting.
@@ -5409,7 +5427,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12$\n" +
 	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x12\x1c\n" +
-	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\xe1\x10\n" +
+	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\x96\x11\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -5447,7 +5465,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x10awaits_namesakes\x18\xb8\x03 \x01(\bR\x0fawaitsNamesakes\x12*\n" +
 	"\x10awaited_namesake\x18\xb9\x03 \x01(\x04R\x0fawaitedNamesake\x12\x19\n" +
 	"\aarrival\x18\xba\x03 \x01(\x04R\aarrival\x12*\n" +
-	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x1a\x99\x01\n" +
+	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x123\n" +
+	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -5564,7 +5583,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xaa\x1e\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xdf\x1e\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5680,7 +5699,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x15log_file_note_attempt\x18\x8a\x05 \x01(\rH\x00R\x12logFileNoteAttempt\x88\x01\x01\x12*\n" +
 	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x124\n" +
 	"\n" +
-	"late_hosts\x18\xbc\x05 \x01(\v2\x14.muster.v1.LateHostsR\tlateHosts\x1a\xa1\x01\n" +
+	"late_hosts\x18\xbc\x05 \x01(\v2\x14.muster.v1.LateHostsR\tlateHosts\x123\n" +
+	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
