@@ -92,6 +92,12 @@ const (
 	startedWorldsHaveNoStartTimeout = version7
 	// Before, again undid the updates of a world that had dependencies.
 	againKeepsUpdates = version7
+	// Before, a job had no hold and no begin time, and could not wait for the start of another.
+	jobsMayBeDeferred = version7
+	// Before, a lowered limit of an array did not apply to the waiting tasks that had worlds.
+	arrayLimitsDeferTasks = version7
+	// Before, only a world could get another time limit, and no job or task that had none yet.
+	waitingJobsChangeLimits = version7
 	// Before, there was no setting default-partition.
 	partitionsHaveDefault = version7
 )

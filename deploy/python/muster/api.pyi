@@ -634,6 +634,22 @@ class Condition(Message):
     detail: Detail
     def __init__(_self, *, status: b.int | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., reason: b.str | None = ..., was_live: b.bool | None = ..., detail: Detail | None = ...) -> None: ...
 
+class Hold(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_USER: b.int
+    KIND_ADMIN: b.int
+    kind: b.int
+    reason: b.str
+    holder: b.str
+    def __init__(_self, *, kind: b.int | None = ..., reason: b.str | None = ..., holder: b.str | None = ...) -> None: ...
+
+class Deferral(Message):
+    hold: Hold
+    begin_unix_ms: b.int
+    by_array: b.bool
+    def __init__(_self, *, hold: Hold | None = ..., begin_unix_ms: b.int | None = ..., by_array: b.bool | None = ...) -> None: ...
+
 class Event(Message):
     Kind: _Enum
     KIND_UNSPECIFIED: b.int
@@ -672,6 +688,7 @@ class Event(Message):
     KIND_SLOW: b.int
     KIND_ACTOR_RECOVERED: b.int
     KIND_HOST_LATE: b.int
+    KIND_DEFERRAL: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -761,7 +778,8 @@ class UpsertWorldRequest(Request[UpsertWorldResponse]):
     after_number: b.str
     number_if_taken: b.bool
     submitter: b.str
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., image_logins: t.Iterable[ImageLogin] | None = ..., labels_only: b.bool | None = ..., numbered: b.bool | None = ..., after_number: b.str | None = ..., number_if_taken: b.bool | None = ..., submitter: b.str | None = ...) -> None: ...
+    deferral: Deferral
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., image_logins: t.Iterable[ImageLogin] | None = ..., labels_only: b.bool | None = ..., numbered: b.bool | None = ..., after_number: b.str | None = ..., number_if_taken: b.bool | None = ..., submitter: b.str | None = ..., deferral: Deferral | None = ...) -> None: ...
 
 class UpsertWorldResponse(Message):
     generation: b.int
@@ -887,7 +905,8 @@ class WorldView(Message):
     trouble: Trouble
     run_started_unix_ms: b.int
     bill: Bill
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., trouble: Trouble | None = ..., run_started_unix_ms: b.int | None = ..., bill: Bill | None = ...) -> None: ...
+    deferral: Deferral
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., trouble: Trouble | None = ..., run_started_unix_ms: b.int | None = ..., bill: Bill | None = ..., deferral: Deferral | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -954,7 +973,8 @@ class RestartRequest(Request[RestartResponse]):
     reset_fields: t.MutableSequence[b.str]
     resume: RestartRequest.Resume
     requeue: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ..., merge: b.bool | None = ..., unset_variables: t.Iterable[b.str] | None = ..., reset_fields: t.Iterable[b.str] | None = ..., resume: RestartRequest.Resume | None = ..., requeue: b.bool | None = ...) -> None: ...
+    hold: Hold
+    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ..., merge: b.bool | None = ..., unset_variables: t.Iterable[b.str] | None = ..., reset_fields: t.Iterable[b.str] | None = ..., resume: RestartRequest.Resume | None = ..., requeue: b.bool | None = ..., hold: Hold | None = ...) -> None: ...
 
 class RestartResponse(Message):
     ranks: b.int
@@ -1935,7 +1955,8 @@ class Dependency(Message):
     any_end: b.bool
     only_failure: b.bool
     generation: b.int
-    def __init__(_self, *, name: b.str | None = ..., any_end: b.bool | None = ..., only_failure: b.bool | None = ..., generation: b.int | None = ...) -> None: ...
+    on_start: b.bool
+    def __init__(_self, *, name: b.str | None = ..., any_end: b.bool | None = ..., only_failure: b.bool | None = ..., generation: b.int | None = ..., on_start: b.bool | None = ...) -> None: ...
 
 class SubmitJobRequest(Request[SubmitJobResponse]):
     meta: RequestMeta
@@ -1946,7 +1967,8 @@ class SubmitJobRequest(Request[SubmitJobResponse]):
     keep_job_restart: b.bool
     number_if_taken: b.bool
     submitter: b.str
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: JobSpec | None = ..., numbered: b.bool | None = ..., replace_ended: b.bool | None = ..., after_number: b.str | None = ..., keep_job_restart: b.bool | None = ..., number_if_taken: b.bool | None = ..., submitter: b.str | None = ...) -> None: ...
+    deferral: Deferral
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: JobSpec | None = ..., numbered: b.bool | None = ..., replace_ended: b.bool | None = ..., after_number: b.str | None = ..., keep_job_restart: b.bool | None = ..., number_if_taken: b.bool | None = ..., submitter: b.str | None = ..., deferral: Deferral | None = ...) -> None: ...
 
 class SubmitJobResponse(Message):
     job: b.str
@@ -1991,7 +2013,8 @@ class JobView(Message):
     account: TimeAccount
     trouble: Trouble
     forecast: Forecast
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ..., trouble: Trouble | None = ..., forecast: Forecast | None = ...) -> None: ...
+    deferral: Deferral
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ..., trouble: Trouble | None = ..., forecast: Forecast | None = ..., deferral: Deferral | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str
@@ -2026,7 +2049,8 @@ class TasksResponse(Message):
         status: b.int
         code: b.int
         failure: b.int
-        def __init__(_self, *, index: b.int | None = ..., status: b.int | None = ..., code: b.int | None = ..., failure: b.int | None = ...) -> None: ...
+        deferral: Deferral
+        def __init__(_self, *, index: b.int | None = ..., status: b.int | None = ..., code: b.int | None = ..., failure: b.int | None = ..., deferral: Deferral | None = ...) -> None: ...
     tasks: t.MutableSequence[TasksResponse.Task]
     next_index: b.int
     def __init__(_self, *, tasks: t.Iterable[TasksResponse.Task] | None = ..., next_index: b.int | None = ...) -> None: ...
@@ -2113,6 +2137,10 @@ class JobSummary(Message):
     OBSTACLE_ROOM: b.int
     OBSTACLE_DEPENDENCY: b.int
     OBSTACLE_TURN: b.int
+    OBSTACLE_HELD_BY_USER: b.int
+    OBSTACLE_HELD_BY_ADMIN: b.int
+    OBSTACLE_BEGIN_TIME: b.int
+    OBSTACLE_ARRAY_LIMIT: b.int
     Shortage: _Enum
     SHORTAGE_UNSPECIFIED: b.int
     SHORTAGE_TEAM_GPUS: b.int
@@ -2173,7 +2201,8 @@ class JobSummary(Message):
     bill: Bill
     forecast: Forecast
     redacted: b.bool
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ..., bill: Bill | None = ..., forecast: Forecast | None = ..., redacted: b.bool | None = ...) -> None: ...
+    deferral: Deferral
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ..., awaits_maintenance: b.bool | None = ..., possible_partitions: t.Iterable[b.str] | None = ..., batch: BatchRecord | None = ..., latest_run: LatestRun | None = ..., detail: Detail | None = ..., bill: Bill | None = ..., forecast: Forecast | None = ..., redacted: b.bool | None = ..., deferral: Deferral | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str
@@ -3142,7 +3171,8 @@ class SetTimeLimitRequest(Request[SetTimeLimitResponse]):
     world: b.str
     generation: b.int
     time_limit_ns: b.int
-    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., generation: b.int | None = ..., time_limit_ns: b.int | None = ...) -> None: ...
+    include_waiting: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., generation: b.int | None = ..., time_limit_ns: b.int | None = ..., include_waiting: b.bool | None = ...) -> None: ...
 
 class SetTimeLimitResponse(Message):
     time_used_ns: b.int
@@ -3160,6 +3190,28 @@ class SetPriorityResponse(Message):
     is_job: b.bool
     number: b.int
     def __init__(_self, *, is_job: b.bool | None = ..., number: b.int | None = ...) -> None: ...
+
+class DeferRequest(Request[DeferResponse]):
+    class Release(Message):
+        def __init__(_self) -> None: ...
+    class DropDependencies(Message):
+        def __init__(_self) -> None: ...
+    meta: RequestMeta
+    name: b.str
+    generation: b.int
+    tasks: t.MutableSequence[b.int]
+    hold: Hold
+    release: DeferRequest.Release
+    begin_unix_ms: b.int
+    drop_dependencies: DeferRequest.DropDependencies
+    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., generation: b.int | None = ..., tasks: t.Iterable[b.int] | None = ..., hold: Hold | None = ..., release: DeferRequest.Release | None = ..., begin_unix_ms: b.int | None = ..., drop_dependencies: DeferRequest.DropDependencies | None = ...) -> None: ...
+
+class DeferResponse(Message):
+    changed: b.bool
+    running: b.int
+    kept: b.int
+    number: b.int
+    def __init__(_self, *, changed: b.bool | None = ..., running: b.int | None = ..., kept: b.int | None = ..., number: b.int | None = ...) -> None: ...
 
 class QueueRequest(Request[QueueResponse]):
     page_size: b.int

@@ -184,6 +184,7 @@ type Command struct {
 	//	*Command_SubmitJob
 	//	*Command_ChangeJob
 	//	*Command_SetPriority
+	//	*Command_Defer
 	Body isCommand_Body `protobuf_oneof:"body"`
 	// Absent if the cluster acts by itself.
 	Caller        *Caller `protobuf:"bytes,35,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -678,6 +679,15 @@ func (x *Command) GetSetPriority() *SetPriorityRequest {
 	return nil
 }
 
+func (x *Command) GetDefer() *DeferRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Defer); ok {
+			return x.Defer
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCaller() *Caller {
 	if x != nil {
 		return x.Caller
@@ -939,6 +949,11 @@ type Command_SetPriority struct {
 	SetPriority *SetPriorityRequest `protobuf:"bytes,390,opt,name=set_priority,json=setPriority,proto3,oneof"`
 }
 
+type Command_Defer struct {
+	// Holds, releases or delays a job. A retry has the same request id.
+	Defer *DeferRequest `protobuf:"bytes,711,opt,name=defer,proto3,oneof"`
+}
+
 func (*Command_TermStart) isCommand_Body() {}
 
 func (*Command_Tick) isCommand_Body() {}
@@ -1039,6 +1054,8 @@ func (*Command_ChangeJob) isCommand_Body() {}
 
 func (*Command_SetPriority) isCommand_Body() {}
 
+func (*Command_Defer) isCommand_Body() {}
+
 // Outcome is the result of one command, or a refusal. The request table keeps it.
 type Outcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1069,6 +1086,7 @@ type Outcome struct {
 	//	*Outcome_SubmitJob
 	//	*Outcome_ChangeJob
 	//	*Outcome_SetPriority
+	//	*Outcome_Defer
 	Body          isOutcome_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1318,6 +1336,15 @@ func (x *Outcome) GetSetPriority() *SetPriorityResponse {
 	return nil
 }
 
+func (x *Outcome) GetDefer() *DeferResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_Defer); ok {
+			return x.Defer
+		}
+	}
+	return nil
+}
+
 type isOutcome_Body interface {
 	isOutcome_Body()
 }
@@ -1437,6 +1464,11 @@ type Outcome_SetPriority struct {
 	SetPriority *SetPriorityResponse `protobuf:"bytes,390,opt,name=set_priority,json=setPriority,proto3,oneof"`
 }
 
+type Outcome_Defer struct {
+	// Of a DeferRequest.
+	Defer *DeferResponse `protobuf:"bytes,711,opt,name=defer,proto3,oneof"`
+}
+
 func (*Outcome_Refusal) isOutcome_Body() {}
 
 func (*Outcome_Join) isOutcome_Body() {}
@@ -1482,6 +1514,8 @@ func (*Outcome_SubmitJob) isOutcome_Body() {}
 func (*Outcome_ChangeJob) isOutcome_Body() {}
 
 func (*Outcome_SetPriority) isOutcome_Body() {}
+
+func (*Outcome_Defer) isOutcome_Body() {}
 
 // TermStart is the first entry of a leadership term, and the first after a restore.
 type TermStart struct {
@@ -2777,7 +2811,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xa0\x16\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xd2\x16\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2834,10 +2868,10 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"submit_job\x18\xa2\x02 \x01(\v2\x1b.muster.v1.SubmitJobRequestH\x00R\tsubmitJob\x12=\n" +
 	"\n" +
 	"change_job\x18\xa3\x02 \x01(\v2\x1b.muster.v1.ChangeJobRequestH\x00R\tchangeJob\x12C\n" +
-	"\fset_priority\x18\x86\x03 \x01(\v2\x1d.muster.v1.SetPriorityRequestH\x00R\vsetPriority\x12)\n" +
+	"\fset_priority\x18\x86\x03 \x01(\v2\x1d.muster.v1.SetPriorityRequestH\x00R\vsetPriority\x120\n" +
+	"\x05defer\x18\xc7\x05 \x01(\v2\x17.muster.v1.DeferRequestH\x00R\x05defer\x12)\n" +
 	"\x06caller\x18# \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
-	"\x04body\"\xd1\n" +
-	"\n" +
+	"\x04body\"\x84\v\n" +
 	"\aOutcome\x12.\n" +
 	"\arefusal\x18\x01 \x01(\v2\x12.muster.v1.RefusalH\x00R\arefusal\x12-\n" +
 	"\x04join\x18\x02 \x01(\v2\x17.muster.v1.JoinResponseH\x00R\x04join\x120\n" +
@@ -2864,7 +2898,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"submit_job\x18\xa2\x02 \x01(\v2\x1c.muster.v1.SubmitJobResponseH\x00R\tsubmitJob\x12>\n" +
 	"\n" +
 	"change_job\x18\xa3\x02 \x01(\v2\x1c.muster.v1.ChangeJobResponseH\x00R\tchangeJob\x12D\n" +
-	"\fset_priority\x18\x86\x03 \x01(\v2\x1e.muster.v1.SetPriorityResponseH\x00R\vsetPriorityB\x06\n" +
+	"\fset_priority\x18\x86\x03 \x01(\v2\x1e.muster.v1.SetPriorityResponseH\x00R\vsetPriority\x121\n" +
+	"\x05defer\x18\xc7\x05 \x01(\v2\x18.muster.v1.DeferResponseH\x00R\x05deferB\x06\n" +
 	"\x04body\"\xd4\x02\n" +
 	"\tTermStart\x12\x1b\n" +
 	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12\x16\n" +
@@ -3042,42 +3077,44 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*SubmitJobRequest)(nil),     // 53: muster.v1.SubmitJobRequest
 	(*ChangeJobRequest)(nil),     // 54: muster.v1.ChangeJobRequest
 	(*SetPriorityRequest)(nil),   // 55: muster.v1.SetPriorityRequest
-	(*Caller)(nil),               // 56: muster.v1.Caller
-	(*Refusal)(nil),              // 57: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 58: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 59: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 60: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 61: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 62: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 63: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 64: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 65: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 66: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 67: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 68: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 69: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 70: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 71: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 72: muster.v1.RevokeResponse
-	(*Security)(nil),             // 73: muster.v1.Security
-	(*SetGroupRuleResponse)(nil), // 74: muster.v1.SetGroupRuleResponse
-	(*SetTeamResponse)(nil),      // 75: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 76: muster.v1.SetTimeLimitResponse
-	(*SubmitJobResponse)(nil),    // 77: muster.v1.SubmitJobResponse
-	(*ChangeJobResponse)(nil),    // 78: muster.v1.ChangeJobResponse
-	(*SetPriorityResponse)(nil),  // 79: muster.v1.SetPriorityResponse
-	(*Settings)(nil),             // 80: muster.v1.Settings
-	(*Archive)(nil),              // 81: muster.v1.Archive
-	(*ProcReport)(nil),           // 82: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 83: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 84: muster.v1.ProcRef
-	(Brake_State)(0),             // 85: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 86: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 87: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 88: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 89: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 90: muster.v1.SecretVariable
-	(*Environment)(nil),          // 91: muster.v1.Environment
+	(*DeferRequest)(nil),         // 56: muster.v1.DeferRequest
+	(*Caller)(nil),               // 57: muster.v1.Caller
+	(*Refusal)(nil),              // 58: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 59: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 60: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 61: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 62: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 63: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 64: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 65: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 66: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 67: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 68: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 69: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 70: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 71: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 72: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 73: muster.v1.RevokeResponse
+	(*Security)(nil),             // 74: muster.v1.Security
+	(*SetGroupRuleResponse)(nil), // 75: muster.v1.SetGroupRuleResponse
+	(*SetTeamResponse)(nil),      // 76: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 77: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 78: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 79: muster.v1.ChangeJobResponse
+	(*SetPriorityResponse)(nil),  // 80: muster.v1.SetPriorityResponse
+	(*DeferResponse)(nil),        // 81: muster.v1.DeferResponse
+	(*Settings)(nil),             // 82: muster.v1.Settings
+	(*Archive)(nil),              // 83: muster.v1.Archive
+	(*ProcReport)(nil),           // 84: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 85: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 86: muster.v1.ProcRef
+	(Brake_State)(0),             // 87: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 88: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 89: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 90: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 91: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 92: muster.v1.SecretVariable
+	(*Environment)(nil),          // 93: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -3131,54 +3168,56 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	53, // 48: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
 	54, // 49: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
 	55, // 50: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
-	56, // 51: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	57, // 52: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	58, // 53: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	59, // 54: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	60, // 55: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	61, // 56: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	62, // 57: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	63, // 58: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	64, // 59: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	65, // 60: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	66, // 61: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	67, // 62: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	68, // 63: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	69, // 64: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	70, // 65: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	71, // 66: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	72, // 67: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	73, // 68: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	74, // 69: muster.v1.Outcome.set_group_rule:type_name -> muster.v1.SetGroupRuleResponse
-	75, // 70: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	76, // 71: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	77, // 72: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
-	78, // 73: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
-	79, // 74: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
-	80, // 75: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	81, // 76: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 77: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	82, // 78: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	83, // 79: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 80: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	84, // 81: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	85, // 82: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	84, // 83: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 84: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 85: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	84, // 86: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	86, // 87: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	87, // 88: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	88, // 89: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	89, // 90: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	90, // 91: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	90, // 92: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	91, // 93: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	94, // [94:94] is the sub-list for method output_type
-	94, // [94:94] is the sub-list for method input_type
-	94, // [94:94] is the sub-list for extension type_name
-	94, // [94:94] is the sub-list for extension extendee
-	0,  // [0:94] is the sub-list for field type_name
+	56, // 51: muster.v1.Command.defer:type_name -> muster.v1.DeferRequest
+	57, // 52: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	58, // 53: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	59, // 54: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	60, // 55: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	61, // 56: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	62, // 57: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	63, // 58: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	64, // 59: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	65, // 60: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	66, // 61: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	67, // 62: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	68, // 63: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	69, // 64: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	70, // 65: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	71, // 66: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	72, // 67: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	73, // 68: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	74, // 69: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	75, // 70: muster.v1.Outcome.set_group_rule:type_name -> muster.v1.SetGroupRuleResponse
+	76, // 71: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	77, // 72: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	78, // 73: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	79, // 74: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	80, // 75: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
+	81, // 76: muster.v1.Outcome.defer:type_name -> muster.v1.DeferResponse
+	82, // 77: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	83, // 78: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 79: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	84, // 80: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	85, // 81: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 82: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	86, // 83: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	87, // 84: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	86, // 85: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 86: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 87: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	86, // 88: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	88, // 89: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	89, // 90: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	90, // 91: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	91, // 92: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	92, // 93: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	92, // 94: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	93, // 95: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	96, // [96:96] is the sub-list for method output_type
+	96, // [96:96] is the sub-list for method input_type
+	96, // [96:96] is the sub-list for extension type_name
+	96, // [96:96] is the sub-list for extension extendee
+	0,  // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -3249,6 +3288,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_SubmitJob)(nil),
 		(*Command_ChangeJob)(nil),
 		(*Command_SetPriority)(nil),
+		(*Command_Defer)(nil),
 	}
 	file_muster_v1_entry_proto_msgTypes[2].OneofWrappers = []any{
 		(*Outcome_Refusal)(nil),
@@ -3274,6 +3314,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Outcome_SubmitJob)(nil),
 		(*Outcome_ChangeJob)(nil),
 		(*Outcome_SetPriority)(nil),
+		(*Outcome_Defer)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -474,7 +474,10 @@ type Dependency struct {
 	OnlyFailure bool `protobuf:"varint,400,opt,name=only_failure,json=onlyFailure,proto3" json:"only_failure,omitempty"`
 	// Not 0: this generation instead of the latest; for a task or replica, that of its job. It holds
 	// for this submission, so the stored spec lacks it.
-	Generation    uint64 `protobuf:"varint,510,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,510,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The job waits only until all ranks of this one have started, or until it has ended in any way.
+	// For an array, that must hold for each task. It excludes any_end and only_failure.
+	OnStart       bool `protobuf:"varint,711,opt,name=on_start,json=onStart,proto3" json:"on_start,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -537,6 +540,13 @@ func (x *Dependency) GetGeneration() uint64 {
 	return 0
 }
 
+func (x *Dependency) GetOnStart() bool {
+	if x != nil {
+		return x.OnStart
+	}
+	return false
+}
+
 // SubmitJobRequest creates a job, or confirms that a living one is as requested.
 type SubmitJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -555,7 +565,9 @@ type SubmitJobRequest struct {
 	// As UpsertWorldRequest.number_if_taken. The first role gets the label.
 	NumberIfTaken bool `protobuf:"varint,510,opt,name=number_if_taken,json=numberIfTaken,proto3" json:"number_if_taken,omitempty"`
 	// As UpsertWorldRequest.submitter.
-	Submitter     string `protobuf:"bytes,511,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	Submitter string `protobuf:"bytes,511,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	// As UpsertWorldRequest.deferral, for all its worlds.
+	Deferral      *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,6 +656,13 @@ func (x *SubmitJobRequest) GetSubmitter() string {
 		return x.Submitter
 	}
 	return ""
+}
+
+func (x *SubmitJobRequest) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
+	}
+	return nil
 }
 
 // SubmitJobResponse describes the job after the request.
@@ -937,7 +956,9 @@ type JobView struct {
 	// As JobSummary.trouble.
 	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	// As JobSummary.forecast.
-	Forecast      *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	Forecast *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// The hold and the begin time of a living job. A task that has a world may have others.
+	Deferral      *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1087,6 +1108,13 @@ func (x *JobView) GetTrouble() *Trouble {
 func (x *JobView) GetForecast() *Forecast {
 	if x != nil {
 		return x.Forecast
+	}
+	return nil
+}
+
+func (x *JobView) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
 	}
 	return nil
 }
@@ -2142,7 +2170,9 @@ type TasksResponse_Task struct {
 	Code *uint32 `protobuf:"varint,3,opt,name=code,proto3,oneof" json:"code,omitempty"`
 	// How it has failed, as far as its array keeps that. A lack of memory counts as a signal here,
 	// and so does the exit code of a signal. The view of its world tells those apart.
-	Failure       Failure `protobuf:"varint,510,opt,name=failure,proto3,enum=muster.v1.Failure" json:"failure,omitempty"`
+	Failure Failure `protobuf:"varint,510,opt,name=failure,proto3,enum=muster.v1.Failure" json:"failure,omitempty"`
+	// Of a task that has not ended, without the reason and the holder of its hold.
+	Deferral      *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2203,6 +2233,13 @@ func (x *TasksResponse_Task) GetFailure() Failure {
 		return x.Failure
 	}
 	return Failure_FAILURE_UNSPECIFIED
+}
+
+func (x *TasksResponse_Task) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
+	}
+	return nil
 }
 
 // Stop stops all worlds of the job, and starts no others.
@@ -2466,7 +2503,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x05Range\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\rR\x04step\"~\n" +
+	"\x04step\x18\x03 \x01(\rR\x04step\"\x9a\x01\n" +
 	"\n" +
 	"Dependency\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -2474,7 +2511,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\fonly_failure\x18\x90\x03 \x01(\bR\vonlyFailure\x12\x1f\n" +
 	"\n" +
 	"generation\x18\xfe\x03 \x01(\x04R\n" +
-	"generation\"\xd5\x02\n" +
+	"generation\x12\x1a\n" +
+	"\bon_start\x18\xc7\x05 \x01(\bR\aonStart\"\x87\x03\n" +
 	"\x10SubmitJobRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12'\n" +
 	"\x04spec\x18\xc8\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1a\n" +
@@ -2483,7 +2521,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\fafter_number\x18\xde\x02 \x01(\tH\x00R\vafterNumber\x88\x01\x01\x12)\n" +
 	"\x10keep_job_restart\x18\xdf\x02 \x01(\bR\x0ekeepJobRestart\x12'\n" +
 	"\x0fnumber_if_taken\x18\xfe\x03 \x01(\bR\rnumberIfTaken\x12\x1d\n" +
-	"\tsubmitter\x18\xff\x03 \x01(\tR\tsubmitterB\x0f\n" +
+	"\tsubmitter\x18\xff\x03 \x01(\tR\tsubmitter\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferralB\x0f\n" +
 	"\r_after_number\"\x8b\x01\n" +
 	"\x11SubmitJobResponse\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -2508,7 +2547,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x04 \x01(\x03R\tnowUnixMs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xf3\x04\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xa5\x05\n" +
 	"\aJobView\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2530,7 +2569,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x121\n" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
 	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x120\n" +
-	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\"\x8b\x02\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +
@@ -2558,16 +2598,17 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"from_index\x18\x03 \x01(\rR\tfromIndex\x12\x1f\n" +
 	"\vonly_failed\x18\x04 \x01(\bR\n" +
-	"onlyFailed\"\x92\x02\n" +
+	"onlyFailed\"\xc4\x02\n" +
 	"\rTasksResponse\x123\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x1d.muster.v1.TasksResponse.TaskR\x05tasks\x12\"\n" +
 	"\n" +
-	"next_index\x18\x02 \x01(\rH\x00R\tnextIndex\x88\x01\x01\x1a\x98\x01\n" +
+	"next_index\x18\x02 \x01(\rH\x00R\tnextIndex\x88\x01\x01\x1a\xca\x01\n" +
 	"\x04Task\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12)\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x17\n" +
 	"\x04code\x18\x03 \x01(\rH\x00R\x04code\x88\x01\x01\x12-\n" +
-	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailureB\a\n" +
+	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailure\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferralB\a\n" +
 	"\x05_codeB\r\n" +
 	"\v_next_index\"\xfb\x04\n" +
 	"\x10ChangeJobRequest\x12*\n" +
@@ -2681,16 +2722,17 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*Label)(nil),                   // 33: muster.v1.Label
 	(*RestartPolicy)(nil),           // 34: muster.v1.RestartPolicy
 	(*RequestMeta)(nil),             // 35: muster.v1.RequestMeta
-	(*Staleness)(nil),               // 36: muster.v1.Staleness
-	(*Condition)(nil),               // 37: muster.v1.Condition
-	(*Cause)(nil),                   // 38: muster.v1.Cause
-	(*TimeAccount)(nil),             // 39: muster.v1.TimeAccount
-	(*Trouble)(nil),                 // 40: muster.v1.Trouble
-	(*Forecast)(nil),                // 41: muster.v1.Forecast
-	(Status)(0),                     // 42: muster.v1.Status
-	(*ImageLogin)(nil),              // 43: muster.v1.ImageLogin
-	(*UpsertWorldRequest)(nil),      // 44: muster.v1.UpsertWorldRequest
-	(Failure)(0),                    // 45: muster.v1.Failure
+	(*Deferral)(nil),                // 36: muster.v1.Deferral
+	(*Staleness)(nil),               // 37: muster.v1.Staleness
+	(*Condition)(nil),               // 38: muster.v1.Condition
+	(*Cause)(nil),                   // 39: muster.v1.Cause
+	(*TimeAccount)(nil),             // 40: muster.v1.TimeAccount
+	(*Trouble)(nil),                 // 41: muster.v1.Trouble
+	(*Forecast)(nil),                // 42: muster.v1.Forecast
+	(Status)(0),                     // 43: muster.v1.Status
+	(*ImageLogin)(nil),              // 44: muster.v1.ImageLogin
+	(*UpsertWorldRequest)(nil),      // 45: muster.v1.UpsertWorldRequest
+	(Failure)(0),                    // 46: muster.v1.Failure
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
@@ -2705,36 +2747,39 @@ var file_muster_v1_job_proto_depIdxs = []int32{
 	24, // 9: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
 	35, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
 	2,  // 11: muster.v1.SubmitJobRequest.spec:type_name -> muster.v1.JobSpec
-	11, // 12: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
-	36, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
-	2,  // 14: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
-	37, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
-	12, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
-	38, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
-	39, // 18: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
-	40, // 19: muster.v1.JobView.trouble:type_name -> muster.v1.Trouble
-	41, // 20: muster.v1.JobView.forecast:type_name -> muster.v1.Forecast
-	13, // 21: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
-	42, // 22: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
-	25, // 23: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
-	35, // 24: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
-	26, // 25: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
-	27, // 26: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
-	28, // 27: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
-	30, // 28: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
-	29, // 29: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
-	43, // 30: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
-	1,  // 31: muster.v1.AttendRequest.end:type_name -> muster.v1.AttendRequest.End
-	44, // 32: muster.v1.ForecastJobRequest.world:type_name -> muster.v1.UpsertWorldRequest
-	7,  // 33: muster.v1.ForecastJobRequest.job:type_name -> muster.v1.SubmitJobRequest
-	41, // 34: muster.v1.ForecastJobResponse.forecast:type_name -> muster.v1.Forecast
-	42, // 35: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	45, // 36: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
-	37, // [37:37] is the sub-list for method output_type
-	37, // [37:37] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	36, // 12: muster.v1.SubmitJobRequest.deferral:type_name -> muster.v1.Deferral
+	11, // 13: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
+	37, // 14: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
+	2,  // 15: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
+	38, // 16: muster.v1.JobView.condition:type_name -> muster.v1.Condition
+	12, // 17: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
+	39, // 18: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
+	40, // 19: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
+	41, // 20: muster.v1.JobView.trouble:type_name -> muster.v1.Trouble
+	42, // 21: muster.v1.JobView.forecast:type_name -> muster.v1.Forecast
+	36, // 22: muster.v1.JobView.deferral:type_name -> muster.v1.Deferral
+	13, // 23: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
+	43, // 24: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
+	25, // 25: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
+	35, // 26: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
+	26, // 27: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
+	27, // 28: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
+	28, // 29: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
+	30, // 30: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
+	29, // 31: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
+	44, // 32: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
+	1,  // 33: muster.v1.AttendRequest.end:type_name -> muster.v1.AttendRequest.End
+	45, // 34: muster.v1.ForecastJobRequest.world:type_name -> muster.v1.UpsertWorldRequest
+	7,  // 35: muster.v1.ForecastJobRequest.job:type_name -> muster.v1.SubmitJobRequest
+	42, // 36: muster.v1.ForecastJobResponse.forecast:type_name -> muster.v1.Forecast
+	43, // 37: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	46, // 38: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
+	36, // 39: muster.v1.TasksResponse.Task.deferral:type_name -> muster.v1.Deferral
+	40, // [40:40] is the sub-list for method output_type
+	40, // [40:40] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }

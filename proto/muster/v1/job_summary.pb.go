@@ -90,21 +90,37 @@ const (
 	JobSummary_OBSTACLE_DEPENDENCY JobSummary_Obstacle = 2
 	// Its turn: the room goes to an earlier job.
 	JobSummary_OBSTACLE_TURN JobSummary_Obstacle = 3
+	// A hold of Hold.KIND_USER.
+	JobSummary_OBSTACLE_HELD_BY_USER JobSummary_Obstacle = 711
+	// A hold of Hold.KIND_ADMIN.
+	JobSummary_OBSTACLE_HELD_BY_ADMIN JobSummary_Obstacle = 712
+	// Deferral.begin_unix_ms.
+	JobSummary_OBSTACLE_BEGIN_TIME JobSummary_Obstacle = 713
+	// Array.at_once.
+	JobSummary_OBSTACLE_ARRAY_LIMIT JobSummary_Obstacle = 714
 )
 
 // Enum value maps for JobSummary_Obstacle.
 var (
 	JobSummary_Obstacle_name = map[int32]string{
-		0: "OBSTACLE_UNSPECIFIED",
-		1: "OBSTACLE_ROOM",
-		2: "OBSTACLE_DEPENDENCY",
-		3: "OBSTACLE_TURN",
+		0:   "OBSTACLE_UNSPECIFIED",
+		1:   "OBSTACLE_ROOM",
+		2:   "OBSTACLE_DEPENDENCY",
+		3:   "OBSTACLE_TURN",
+		711: "OBSTACLE_HELD_BY_USER",
+		712: "OBSTACLE_HELD_BY_ADMIN",
+		713: "OBSTACLE_BEGIN_TIME",
+		714: "OBSTACLE_ARRAY_LIMIT",
 	}
 	JobSummary_Obstacle_value = map[string]int32{
-		"OBSTACLE_UNSPECIFIED": 0,
-		"OBSTACLE_ROOM":        1,
-		"OBSTACLE_DEPENDENCY":  2,
-		"OBSTACLE_TURN":        3,
+		"OBSTACLE_UNSPECIFIED":   0,
+		"OBSTACLE_ROOM":          1,
+		"OBSTACLE_DEPENDENCY":    2,
+		"OBSTACLE_TURN":          3,
+		"OBSTACLE_HELD_BY_USER":  711,
+		"OBSTACLE_HELD_BY_ADMIN": 712,
+		"OBSTACLE_BEGIN_TIME":    713,
+		"OBSTACLE_ARRAY_LIMIT":   714,
 	}
 )
 
@@ -299,7 +315,10 @@ type JobSummary struct {
 	Forecast *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	// The job is another team's, so only its number, owner, state, size, hosts and times are set.
 	// `reason` names only the kind of reason for which it waits. See ListJobsRequest.with_pool.
-	Redacted      bool `protobuf:"varint,740,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,740,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// Of a living job, also while it runs. If all waiting tasks of an array have holds or begin times
+	// of their own, that of the first.
+	Deferral      *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -654,6 +673,13 @@ func (x *JobSummary) GetRedacted() bool {
 		return x.Redacted
 	}
 	return false
+}
+
+func (x *JobSummary) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
+	}
+	return nil
 }
 
 // ImagePull is the progress of the host that is furthest behind with the image of a job.
@@ -1569,7 +1595,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\x9e\x11\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x18muster/v1/forecast.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/world.proto\"\xbf\x12\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -1624,7 +1650,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x12$\n" +
 	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x120\n" +
 	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x12\x1b\n" +
-	"\bredacted\x18\xe4\x05 \x01(\bR\bredacted\x1a\x8b\x01\n" +
+	"\bredacted\x18\xe4\x05 \x01(\bR\bredacted\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1638,12 +1665,16 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
 	"KIND_ROLES\x10\x02\x12\x0e\n" +
 	"\n" +
-	"KIND_ARRAY\x10\x03\"c\n" +
+	"KIND_ARRAY\x10\x03\"\xd1\x01\n" +
 	"\bObstacle\x12\x18\n" +
 	"\x14OBSTACLE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rOBSTACLE_ROOM\x10\x01\x12\x17\n" +
 	"\x13OBSTACLE_DEPENDENCY\x10\x02\x12\x11\n" +
-	"\rOBSTACLE_TURN\x10\x03\"\xa3\x01\n" +
+	"\rOBSTACLE_TURN\x10\x03\x12\x1a\n" +
+	"\x15OBSTACLE_HELD_BY_USER\x10\xc7\x05\x12\x1b\n" +
+	"\x16OBSTACLE_HELD_BY_ADMIN\x10\xc8\x05\x12\x18\n" +
+	"\x13OBSTACLE_BEGIN_TIME\x10\xc9\x05\x12\x19\n" +
+	"\x14OBSTACLE_ARRAY_LIMIT\x10\xca\x05\"\xa3\x01\n" +
 	"\bShortage\x12\x18\n" +
 	"\x14SHORTAGE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12SHORTAGE_TEAM_GPUS\x10\x01\x12\x17\n" +
@@ -1775,6 +1806,7 @@ var file_muster_v1_job_summary_proto_goTypes = []any{
 	(*Detail)(nil),                // 20: muster.v1.Detail
 	(*Bill)(nil),                  // 21: muster.v1.Bill
 	(*Forecast)(nil),              // 22: muster.v1.Forecast
+	(*Deferral)(nil),              // 23: muster.v1.Deferral
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
@@ -1793,19 +1825,20 @@ var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	20, // 13: muster.v1.JobSummary.detail:type_name -> muster.v1.Detail
 	21, // 14: muster.v1.JobSummary.bill:type_name -> muster.v1.Bill
 	22, // 15: muster.v1.JobSummary.forecast:type_name -> muster.v1.Forecast
-	15, // 16: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	14, // 17: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	3,  // 18: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	12, // 19: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
-	3,  // 20: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	13, // 21: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	15, // 22: muster.v1.LatestRun.status:type_name -> muster.v1.Status
-	15, // 23: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	23, // 16: muster.v1.JobSummary.deferral:type_name -> muster.v1.Deferral
+	15, // 17: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	14, // 18: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	3,  // 19: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	12, // 20: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
+	3,  // 21: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	13, // 22: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	15, // 23: muster.v1.LatestRun.status:type_name -> muster.v1.Status
+	15, // 24: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }

@@ -71,7 +71,7 @@ func (x Postpone_Hosts) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Postpone_Hosts.Descriptor instead.
 func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{23, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{25, 0}
 }
 
 // TeamLimits is what the worlds of a team may hold together. Worlds that only run on hosts reserved
@@ -715,9 +715,13 @@ type SetTimeLimitRequest struct {
 	// Not 0: the request is refused if the world has another generation.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	// The new limit, which includes the time that the world has run; 0 = none.
-	TimeLimitNs   int64 `protobuf:"varint,3,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TimeLimitNs int64 `protobuf:"varint,3,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
+	// `world` may also name a task that has no world yet, an array, or a job of roles that has no
+	// hosts. For a job, the request changes its future worlds and those without hosts. `generation`
+	// is then that of the job.
+	IncludeWaiting bool `protobuf:"varint,711,opt,name=include_waiting,json=includeWaiting,proto3" json:"include_waiting,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SetTimeLimitRequest) Reset() {
@@ -776,6 +780,13 @@ func (x *SetTimeLimitRequest) GetTimeLimitNs() int64 {
 		return x.TimeLimitNs
 	}
 	return 0
+}
+
+func (x *SetTimeLimitRequest) GetIncludeWaiting() bool {
+	if x != nil {
+		return x.IncludeWaiting
+	}
+	return false
 }
 
 // SetTimeLimitResponse reports the change.
@@ -962,6 +973,237 @@ func (x *SetPriorityResponse) GetNumber() uint64 {
 	return 0
 }
 
+// DeferRequest changes when a job may ask for hosts. Each caller that may stop the job may send it.
+type DeferRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required.
+	Meta *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// A living world, job or task. The task need not have a world. A replica stands for its job.
+	Name string `protobuf:"bytes,711,opt,name=name,proto3" json:"name,omitempty"`
+	// Not 0: the request is refused unless the named world or its job has this generation.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// With the name of an array: only the tasks with these indexes, at most 1,000. Tasks that have
+	// ended are skipped.
+	Tasks []uint32 `protobuf:"varint,3,rep,packed,name=tasks,proto3" json:"tasks,omitempty"`
+	// The change.
+	//
+	// Types that are valid to be assigned to Change:
+	//
+	//	*DeferRequest_Hold
+	//	*DeferRequest_Release_
+	//	*DeferRequest_BeginUnixMs
+	//	*DeferRequest_DropDependencies_
+	Change        isDeferRequest_Change `protobuf_oneof:"change"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeferRequest) Reset() {
+	*x = DeferRequest{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeferRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeferRequest) ProtoMessage() {}
+
+func (x *DeferRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeferRequest.ProtoReflect.Descriptor instead.
+func (*DeferRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DeferRequest) GetMeta() *RequestMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *DeferRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DeferRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *DeferRequest) GetTasks() []uint32 {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *DeferRequest) GetChange() isDeferRequest_Change {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
+func (x *DeferRequest) GetHold() *Hold {
+	if x != nil {
+		if x, ok := x.Change.(*DeferRequest_Hold); ok {
+			return x.Hold
+		}
+	}
+	return nil
+}
+
+func (x *DeferRequest) GetRelease() *DeferRequest_Release {
+	if x != nil {
+		if x, ok := x.Change.(*DeferRequest_Release_); ok {
+			return x.Release
+		}
+	}
+	return nil
+}
+
+func (x *DeferRequest) GetBeginUnixMs() int64 {
+	if x != nil {
+		if x, ok := x.Change.(*DeferRequest_BeginUnixMs); ok {
+			return x.BeginUnixMs
+		}
+	}
+	return 0
+}
+
+func (x *DeferRequest) GetDropDependencies() *DeferRequest_DropDependencies {
+	if x != nil {
+		if x, ok := x.Change.(*DeferRequest_DropDependencies_); ok {
+			return x.DropDependencies
+		}
+	}
+	return nil
+}
+
+type isDeferRequest_Change interface {
+	isDeferRequest_Change()
+}
+
+type DeferRequest_Hold struct {
+	// Hold the job, or replace its hold.
+	Hold *Hold `protobuf:"bytes,4,opt,name=hold,proto3,oneof"`
+}
+
+type DeferRequest_Release_ struct {
+	// Release the job.
+	Release *DeferRequest_Release `protobuf:"bytes,5,opt,name=release,proto3,oneof"`
+}
+
+type DeferRequest_BeginUnixMs struct {
+	// Set Deferral.begin_unix_ms. A time that has passed, such as 0, removes the begin time.
+	BeginUnixMs int64 `protobuf:"varint,6,opt,name=begin_unix_ms,json=beginUnixMs,proto3,oneof"`
+}
+
+type DeferRequest_DropDependencies_ struct {
+	// Remove all dependencies of the whole job.
+	DropDependencies *DeferRequest_DropDependencies `protobuf:"bytes,7,opt,name=drop_dependencies,json=dropDependencies,proto3,oneof"`
+}
+
+func (*DeferRequest_Hold) isDeferRequest_Change() {}
+
+func (*DeferRequest_Release_) isDeferRequest_Change() {}
+
+func (*DeferRequest_BeginUnixMs) isDeferRequest_Change() {}
+
+func (*DeferRequest_DropDependencies_) isDeferRequest_Change() {}
+
+// DeferResponse reports the change.
+type DeferResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if the job was already as requested.
+	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// Number of the selected worlds that still have hosts, and so run on.
+	Running uint32 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
+	// With the name of a whole array: number of tasks that keep a hold which the caller may not change.
+	Kept uint32 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
+	// The state's number after this request.
+	Number        uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeferResponse) Reset() {
+	*x = DeferResponse{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeferResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeferResponse) ProtoMessage() {}
+
+func (x *DeferResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeferResponse.ProtoReflect.Descriptor instead.
+func (*DeferResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *DeferResponse) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
+func (x *DeferResponse) GetRunning() uint32 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *DeferResponse) GetKept() uint32 {
+	if x != nil {
+		return x.Kept
+	}
+	return 0
+}
+
+func (x *DeferResponse) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 // QueueRequest reads the worlds that wait for hosts. Only the leader knows their order, and only
 // under rules of version 2.
 type QueueRequest struct {
@@ -982,7 +1224,7 @@ type QueueRequest struct {
 
 func (x *QueueRequest) Reset() {
 	*x = QueueRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +1236,7 @@ func (x *QueueRequest) String() string {
 func (*QueueRequest) ProtoMessage() {}
 
 func (x *QueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +1249,7 @@ func (x *QueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRequest.ProtoReflect.Descriptor instead.
 func (*QueueRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *QueueRequest) GetPageSize() uint32 {
@@ -1066,7 +1308,7 @@ type QueueResponse struct {
 
 func (x *QueueResponse) Reset() {
 	*x = QueueResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1320,7 @@ func (x *QueueResponse) String() string {
 func (*QueueResponse) ProtoMessage() {}
 
 func (x *QueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1333,7 @@ func (x *QueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResponse.ProtoReflect.Descriptor instead.
 func (*QueueResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QueueResponse) GetWorlds() []*QueuedWorld {
@@ -1178,7 +1420,7 @@ type QueuedWorld struct {
 
 func (x *QueuedWorld) Reset() {
 	*x = QueuedWorld{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1432,7 @@ func (x *QueuedWorld) String() string {
 func (*QueuedWorld) ProtoMessage() {}
 
 func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1445,7 @@ func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedWorld.ProtoReflect.Descriptor instead.
 func (*QueuedWorld) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *QueuedWorld) GetPosition() uint32 {
@@ -1352,7 +1594,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1606,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1619,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Usage) GetDay() uint32 {
@@ -1479,7 +1721,7 @@ type GPUFindings struct {
 
 func (x *GPUFindings) Reset() {
 	*x = GPUFindings{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1491,7 +1733,7 @@ func (x *GPUFindings) String() string {
 func (*GPUFindings) ProtoMessage() {}
 
 func (x *GPUFindings) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1504,7 +1746,7 @@ func (x *GPUFindings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUFindings.ProtoReflect.Descriptor instead.
 func (*GPUFindings) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GPUFindings) GetNumber() uint64 {
@@ -1545,7 +1787,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1799,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1812,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UsageRequest) GetSinceUnixMs() int64 {
@@ -1620,7 +1862,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1632,7 +1874,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1645,7 +1887,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UsageResponse) GetTotals() []*Usage {
@@ -1711,7 +1953,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1965,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1978,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Place) GetGeneration() uint64 {
@@ -1800,7 +2042,7 @@ type PlaceGang struct {
 
 func (x *PlaceGang) Reset() {
 	*x = PlaceGang{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +2054,7 @@ func (x *PlaceGang) String() string {
 func (*PlaceGang) ProtoMessage() {}
 
 func (x *PlaceGang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +2067,7 @@ func (x *PlaceGang) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceGang.ProtoReflect.Descriptor instead.
 func (*PlaceGang) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PlaceGang) GetPlaces() []*Place {
@@ -1856,7 +2098,7 @@ type Preempt struct {
 
 func (x *Preempt) Reset() {
 	*x = Preempt{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1868,7 +2110,7 @@ func (x *Preempt) String() string {
 func (*Preempt) ProtoMessage() {}
 
 func (x *Preempt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1881,7 +2123,7 @@ func (x *Preempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preempt.ProtoReflect.Descriptor instead.
 func (*Preempt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Preempt) GetPlace() *Place {
@@ -1936,7 +2178,7 @@ type Grow struct {
 
 func (x *Grow) Reset() {
 	*x = Grow{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2190,7 @@ func (x *Grow) String() string {
 func (*Grow) ProtoMessage() {}
 
 func (x *Grow) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2203,7 @@ func (x *Grow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grow.ProtoReflect.Descriptor instead.
 func (*Grow) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Grow) GetGeneration() uint64 {
@@ -2026,7 +2268,7 @@ type Postpone struct {
 
 func (x *Postpone) Reset() {
 	*x = Postpone{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2038,7 +2280,7 @@ func (x *Postpone) String() string {
 func (*Postpone) ProtoMessage() {}
 
 func (x *Postpone) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2051,7 +2293,7 @@ func (x *Postpone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Postpone.ProtoReflect.Descriptor instead.
 func (*Postpone) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Postpone) GetGeneration() uint64 {
@@ -2106,7 +2348,7 @@ type SetTeamRequest_Allow struct {
 
 func (x *SetTeamRequest_Allow) Reset() {
 	*x = SetTeamRequest_Allow{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2118,7 +2360,7 @@ func (x *SetTeamRequest_Allow) String() string {
 func (*SetTeamRequest_Allow) ProtoMessage() {}
 
 func (x *SetTeamRequest_Allow) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2162,6 +2404,80 @@ func (x *SetTeamRequest_Allow) GetForNs() int64 {
 	return 0
 }
 
+// Release removes the hold.
+type DeferRequest_Release struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeferRequest_Release) Reset() {
+	*x = DeferRequest_Release{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeferRequest_Release) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeferRequest_Release) ProtoMessage() {}
+
+func (x *DeferRequest_Release) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeferRequest_Release.ProtoReflect.Descriptor instead.
+func (*DeferRequest_Release) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12, 0}
+}
+
+// DropDependencies removes JobSpec.after and JobSpec.after_namesakes.
+type DeferRequest_DropDependencies struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeferRequest_DropDependencies) Reset() {
+	*x = DeferRequest_DropDependencies{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeferRequest_DropDependencies) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeferRequest_DropDependencies) ProtoMessage() {}
+
+func (x *DeferRequest_DropDependencies) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeferRequest_DropDependencies.ProtoReflect.Descriptor instead.
+func (*DeferRequest_DropDependencies) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12, 1}
+}
+
 // Idle is a world whose GPUs are all idle. A replica stands for its whole job.
 type GPUFindings_Idle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2175,7 +2491,7 @@ type GPUFindings_Idle struct {
 
 func (x *GPUFindings_Idle) Reset() {
 	*x = GPUFindings_Idle{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2503,7 @@ func (x *GPUFindings_Idle) String() string {
 func (*GPUFindings_Idle) ProtoMessage() {}
 
 func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2516,7 @@ func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUFindings_Idle.ProtoReflect.Descriptor instead.
 func (*GPUFindings_Idle) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18, 0}
 }
 
 func (x *GPUFindings_Idle) GetGeneration() uint64 {
@@ -2221,7 +2537,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/system.proto\"\xc9\x05\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xc9\x05\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -2284,14 +2600,15 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x04team\x18\x01 \x01(\tR\x04team\x12-\n" +
 	"\x06limits\x18\x02 \x01(\v2\x15.muster.v1.TeamLimitsR\x06limits\x12\x12\n" +
 	"\x04gpus\x18\x03 \x01(\rR\x04gpus\x12\x14\n" +
-	"\x05slots\x18\x04 \x01(\rR\x05slots\"\x9c\x01\n" +
+	"\x05slots\x18\x04 \x01(\rR\x05slots\"\xc6\x01\n" +
 	"\x13SetTimeLimitRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x15\n" +
 	"\x05world\x18\xc8\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\"\n" +
-	"\rtime_limit_ns\x18\x03 \x01(\x03R\vtimeLimitNs\"P\n" +
+	"\rtime_limit_ns\x18\x03 \x01(\x03R\vtimeLimitNs\x12(\n" +
+	"\x0finclude_waiting\x18\xc7\x05 \x01(\bR\x0eincludeWaiting\"P\n" +
 	"\x14SetTimeLimitResponse\x12 \n" +
 	"\ftime_used_ns\x18\x01 \x01(\x03R\n" +
 	"timeUsedNs\x12\x16\n" +
@@ -2305,7 +2622,26 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\bpriority\x18\x03 \x01(\x05R\bpriority\"D\n" +
 	"\x13SetPriorityResponse\x12\x15\n" +
 	"\x06is_job\x18\x01 \x01(\bR\x05isJob\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\x9d\x01\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x91\x03\n" +
+	"\fDeferRequest\x12*\n" +
+	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x13\n" +
+	"\x04name\x18\xc7\x05 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05tasks\x18\x03 \x03(\rR\x05tasks\x12%\n" +
+	"\x04hold\x18\x04 \x01(\v2\x0f.muster.v1.HoldH\x00R\x04hold\x12;\n" +
+	"\arelease\x18\x05 \x01(\v2\x1f.muster.v1.DeferRequest.ReleaseH\x00R\arelease\x12$\n" +
+	"\rbegin_unix_ms\x18\x06 \x01(\x03H\x00R\vbeginUnixMs\x12W\n" +
+	"\x11drop_dependencies\x18\a \x01(\v2(.muster.v1.DeferRequest.DropDependenciesH\x00R\x10dropDependencies\x1a\t\n" +
+	"\aRelease\x1a\x12\n" +
+	"\x10DropDependenciesB\b\n" +
+	"\x06change\"o\n" +
+	"\rDeferResponse\x12\x18\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\x12\x18\n" +
+	"\arunning\x18\x02 \x01(\rR\arunning\x12\x12\n" +
+	"\x04kept\x18\x03 \x01(\rR\x04kept\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\"\x9d\x01\n" +
 	"\fQueueRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -2429,75 +2765,84 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_muster_v1_scheduler_proto_goTypes = []any{
-	(Postpone_Hosts)(0),          // 0: muster.v1.Postpone.Hosts
-	(*TeamLimits)(nil),           // 1: muster.v1.TeamLimits
-	(*UserAllowance)(nil),        // 2: muster.v1.UserAllowance
-	(*TeamRecord)(nil),           // 3: muster.v1.TeamRecord
-	(*SetTeamRequest)(nil),       // 4: muster.v1.SetTeamRequest
-	(*SetTeamResponse)(nil),      // 5: muster.v1.SetTeamResponse
-	(*TeamsRequest)(nil),         // 6: muster.v1.TeamsRequest
-	(*TeamsResponse)(nil),        // 7: muster.v1.TeamsResponse
-	(*TeamView)(nil),             // 8: muster.v1.TeamView
-	(*SetTimeLimitRequest)(nil),  // 9: muster.v1.SetTimeLimitRequest
-	(*SetTimeLimitResponse)(nil), // 10: muster.v1.SetTimeLimitResponse
-	(*SetPriorityRequest)(nil),   // 11: muster.v1.SetPriorityRequest
-	(*SetPriorityResponse)(nil),  // 12: muster.v1.SetPriorityResponse
-	(*QueueRequest)(nil),         // 13: muster.v1.QueueRequest
-	(*QueueResponse)(nil),        // 14: muster.v1.QueueResponse
-	(*QueuedWorld)(nil),          // 15: muster.v1.QueuedWorld
-	(*Usage)(nil),                // 16: muster.v1.Usage
-	(*GPUFindings)(nil),          // 17: muster.v1.GPUFindings
-	(*UsageRequest)(nil),         // 18: muster.v1.UsageRequest
-	(*UsageResponse)(nil),        // 19: muster.v1.UsageResponse
-	(*Place)(nil),                // 20: muster.v1.Place
-	(*PlaceGang)(nil),            // 21: muster.v1.PlaceGang
-	(*Preempt)(nil),              // 22: muster.v1.Preempt
-	(*Grow)(nil),                 // 23: muster.v1.Grow
-	(*Postpone)(nil),             // 24: muster.v1.Postpone
-	(*SetTeamRequest_Allow)(nil), // 25: muster.v1.SetTeamRequest.Allow
-	(*GPUFindings_Idle)(nil),     // 26: muster.v1.GPUFindings.Idle
-	(*RequestMeta)(nil),          // 27: muster.v1.RequestMeta
-	(*Staleness)(nil),            // 28: muster.v1.Staleness
-	(*ForecastStatus)(nil),       // 29: muster.v1.ForecastStatus
-	(*Forecast)(nil),             // 30: muster.v1.Forecast
-	(JobSummary_Obstacle)(0),     // 31: muster.v1.JobSummary.Obstacle
-	(JobSummary_Shortage)(0),     // 32: muster.v1.JobSummary.Shortage
-	(*TimeAccount)(nil),          // 33: muster.v1.TimeAccount
+	(Postpone_Hosts)(0),                   // 0: muster.v1.Postpone.Hosts
+	(*TeamLimits)(nil),                    // 1: muster.v1.TeamLimits
+	(*UserAllowance)(nil),                 // 2: muster.v1.UserAllowance
+	(*TeamRecord)(nil),                    // 3: muster.v1.TeamRecord
+	(*SetTeamRequest)(nil),                // 4: muster.v1.SetTeamRequest
+	(*SetTeamResponse)(nil),               // 5: muster.v1.SetTeamResponse
+	(*TeamsRequest)(nil),                  // 6: muster.v1.TeamsRequest
+	(*TeamsResponse)(nil),                 // 7: muster.v1.TeamsResponse
+	(*TeamView)(nil),                      // 8: muster.v1.TeamView
+	(*SetTimeLimitRequest)(nil),           // 9: muster.v1.SetTimeLimitRequest
+	(*SetTimeLimitResponse)(nil),          // 10: muster.v1.SetTimeLimitResponse
+	(*SetPriorityRequest)(nil),            // 11: muster.v1.SetPriorityRequest
+	(*SetPriorityResponse)(nil),           // 12: muster.v1.SetPriorityResponse
+	(*DeferRequest)(nil),                  // 13: muster.v1.DeferRequest
+	(*DeferResponse)(nil),                 // 14: muster.v1.DeferResponse
+	(*QueueRequest)(nil),                  // 15: muster.v1.QueueRequest
+	(*QueueResponse)(nil),                 // 16: muster.v1.QueueResponse
+	(*QueuedWorld)(nil),                   // 17: muster.v1.QueuedWorld
+	(*Usage)(nil),                         // 18: muster.v1.Usage
+	(*GPUFindings)(nil),                   // 19: muster.v1.GPUFindings
+	(*UsageRequest)(nil),                  // 20: muster.v1.UsageRequest
+	(*UsageResponse)(nil),                 // 21: muster.v1.UsageResponse
+	(*Place)(nil),                         // 22: muster.v1.Place
+	(*PlaceGang)(nil),                     // 23: muster.v1.PlaceGang
+	(*Preempt)(nil),                       // 24: muster.v1.Preempt
+	(*Grow)(nil),                          // 25: muster.v1.Grow
+	(*Postpone)(nil),                      // 26: muster.v1.Postpone
+	(*SetTeamRequest_Allow)(nil),          // 27: muster.v1.SetTeamRequest.Allow
+	(*DeferRequest_Release)(nil),          // 28: muster.v1.DeferRequest.Release
+	(*DeferRequest_DropDependencies)(nil), // 29: muster.v1.DeferRequest.DropDependencies
+	(*GPUFindings_Idle)(nil),              // 30: muster.v1.GPUFindings.Idle
+	(*RequestMeta)(nil),                   // 31: muster.v1.RequestMeta
+	(*Staleness)(nil),                     // 32: muster.v1.Staleness
+	(*Hold)(nil),                          // 33: muster.v1.Hold
+	(*ForecastStatus)(nil),                // 34: muster.v1.ForecastStatus
+	(*Forecast)(nil),                      // 35: muster.v1.Forecast
+	(JobSummary_Obstacle)(0),              // 36: muster.v1.JobSummary.Obstacle
+	(JobSummary_Shortage)(0),              // 37: muster.v1.JobSummary.Shortage
+	(*TimeAccount)(nil),                   // 38: muster.v1.TimeAccount
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.TeamLimits.allowances:type_name -> muster.v1.UserAllowance
 	1,  // 1: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	27, // 2: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	31, // 2: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 3: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
-	25, // 4: muster.v1.SetTeamRequest.allow:type_name -> muster.v1.SetTeamRequest.Allow
+	27, // 4: muster.v1.SetTeamRequest.allow:type_name -> muster.v1.SetTeamRequest.Allow
 	8,  // 5: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
 	8,  // 6: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	28, // 7: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	32, // 7: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 8: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	27, // 9: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
-	27, // 10: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
-	15, // 11: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	29, // 12: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
-	30, // 13: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
-	31, // 14: muster.v1.QueuedWorld.obstacle:type_name -> muster.v1.JobSummary.Obstacle
-	32, // 15: muster.v1.QueuedWorld.shortage:type_name -> muster.v1.JobSummary.Shortage
-	33, // 16: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
-	26, // 17: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
-	16, // 18: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
-	16, // 19: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	16, // 20: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	28, // 21: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	20, // 22: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	20, // 23: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	20, // 24: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 25: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	31, // 9: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	31, // 10: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
+	31, // 11: muster.v1.DeferRequest.meta:type_name -> muster.v1.RequestMeta
+	33, // 12: muster.v1.DeferRequest.hold:type_name -> muster.v1.Hold
+	28, // 13: muster.v1.DeferRequest.release:type_name -> muster.v1.DeferRequest.Release
+	29, // 14: muster.v1.DeferRequest.drop_dependencies:type_name -> muster.v1.DeferRequest.DropDependencies
+	17, // 15: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
+	34, // 16: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
+	35, // 17: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
+	36, // 18: muster.v1.QueuedWorld.obstacle:type_name -> muster.v1.JobSummary.Obstacle
+	37, // 19: muster.v1.QueuedWorld.shortage:type_name -> muster.v1.JobSummary.Shortage
+	38, // 20: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
+	30, // 21: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
+	18, // 22: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
+	18, // 23: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	18, // 24: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	32, // 25: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	22, // 26: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	22, // 27: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	22, // 28: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 29: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -2509,17 +2854,24 @@ func file_muster_v1_scheduler_proto_init() {
 	file_muster_v1_forecast_proto_init()
 	file_muster_v1_job_summary_proto_init()
 	file_muster_v1_system_proto_init()
+	file_muster_v1_world_proto_init()
 	file_muster_v1_scheduler_proto_msgTypes[0].OneofWrappers = []any{}
 	file_muster_v1_scheduler_proto_msgTypes[1].OneofWrappers = []any{}
-	file_muster_v1_scheduler_proto_msgTypes[22].OneofWrappers = []any{}
+	file_muster_v1_scheduler_proto_msgTypes[12].OneofWrappers = []any{
+		(*DeferRequest_Hold)(nil),
+		(*DeferRequest_Release_)(nil),
+		(*DeferRequest_BeginUnixMs)(nil),
+		(*DeferRequest_DropDependencies_)(nil),
+	}
 	file_muster_v1_scheduler_proto_msgTypes[24].OneofWrappers = []any{}
+	file_muster_v1_scheduler_proto_msgTypes[26].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1154,8 +1154,12 @@ type JobRecord struct {
 	Outbox *Outbox `protobuf:"bytes,660,opt,name=outbox,proto3" json:"outbox,omitempty"`
 	// As WorldRecord.priority_by_allowance, for the priorities in its spec.
 	PriorityByAllowance bool `protobuf:"varint,740,opt,name=priority_by_allowance,json=priorityByAllowance,proto3" json:"priority_by_allowance,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The hold and the begin time that its new worlds get. Absent after its end.
+	Deferral *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
+	// The owner's choice of the time limit for each role, without a priority. Empty if the spec has it.
+	SubmittedLimits []*WorldRecord_Submitted `protobuf:"bytes,712,rep,name=submitted_limits,json=submittedLimits,proto3" json:"submitted_limits,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JobRecord) Reset() {
@@ -1410,6 +1414,20 @@ func (x *JobRecord) GetPriorityByAllowance() bool {
 		return x.PriorityByAllowance
 	}
 	return false
+}
+
+func (x *JobRecord) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
+	}
+	return nil
+}
+
+func (x *JobRecord) GetSubmittedLimits() []*WorldRecord_Submitted {
+	if x != nil {
+		return x.SubmittedLimits
+	}
+	return nil
 }
 
 // TaskHosts records how the tasks of an array have ended on each host.
@@ -2377,8 +2395,12 @@ type WorldRecord struct {
 	LateHosts *LateHosts `protobuf:"bytes,700,opt,name=late_hosts,json=lateHosts,proto3" json:"late_hosts,omitempty"`
 	// Its priority above 0 rests on a UserAllowance of its owner, and not on an administrator's word.
 	PriorityByAllowance bool `protobuf:"varint,740,opt,name=priority_by_allowance,json=priorityByAllowance,proto3" json:"priority_by_allowance,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Absent if the world may ask for hosts, and after its end.
+	Deferral *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
+	// The last attempt in which the end of a deferral has sent it to the back of the queue.
+	DeferredAttempt uint32 `protobuf:"varint,712,opt,name=deferred_attempt,json=deferredAttempt,proto3" json:"deferred_attempt,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -3081,6 +3103,20 @@ func (x *WorldRecord) GetPriorityByAllowance() bool {
 		return x.PriorityByAllowance
 	}
 	return false
+}
+
+func (x *WorldRecord) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetDeferredAttempt() uint32 {
+	if x != nil {
+		return x.DeferredAttempt
+	}
+	return 0
 }
 
 // LateHosts are the hosts that have refused a world, since their machines were still starting.
@@ -5427,7 +5463,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12$\n" +
 	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x12\x1c\n" +
-	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\x96\x11\n" +
+	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\x96\x12\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -5466,7 +5502,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x10awaited_namesake\x18\xb9\x03 \x01(\x04R\x0fawaitedNamesake\x12\x19\n" +
 	"\aarrival\x18\xba\x03 \x01(\x04R\aarrival\x12*\n" +
 	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x123\n" +
-	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x1a\x99\x01\n" +
+	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\x12L\n" +
+	"\x10submitted_limits\x18\xc8\x05 \x03(\v2 .muster.v1.WorldRecord.SubmittedR\x0fsubmittedLimits\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -5583,7 +5621,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xdf\x1e\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xbd\x1f\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5700,7 +5738,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x124\n" +
 	"\n" +
 	"late_hosts\x18\xbc\x05 \x01(\v2\x14.muster.v1.LateHostsR\tlateHosts\x123\n" +
-	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x1a\xa1\x01\n" +
+	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\x12*\n" +
+	"\x10deferred_attempt\x18\xc8\x05 \x01(\rR\x0fdeferredAttempt\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
@@ -5951,29 +5991,30 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Condition)(nil),             // 56: muster.v1.Condition
 	(*Cause)(nil),                 // 57: muster.v1.Cause
 	(*GPUFault)(nil),              // 58: muster.v1.GPUFault
-	(*Archive)(nil),               // 59: muster.v1.Archive
-	(Phase)(0),                    // 60: muster.v1.Phase
-	(*Settings)(nil),              // 61: muster.v1.Settings
-	(*Brake)(nil),                 // 62: muster.v1.Brake
-	(*Security)(nil),              // 63: muster.v1.Security
-	(*WorldSpec)(nil),             // 64: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 65: muster.v1.Timeouts
-	(*Label)(nil),                 // 66: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 67: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 68: muster.v1.Place
-	(*Replica)(nil),               // 69: muster.v1.Replica
-	(*SlowRank)(nil),              // 70: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 71: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 72: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 73: muster.v1.ProcRef
-	(Mode)(0),                     // 74: muster.v1.Mode
-	(Health)(0),                   // 75: muster.v1.Health
-	(*Assignment)(nil),            // 76: muster.v1.Assignment
-	(*FailedActor)(nil),           // 77: muster.v1.FailedActor
-	(Mail_Occasion)(0),            // 78: muster.v1.Mail.Occasion
-	(*TimeWarning)(nil),           // 79: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 80: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 81: muster.v1.Exit
+	(*Deferral)(nil),              // 59: muster.v1.Deferral
+	(*Archive)(nil),               // 60: muster.v1.Archive
+	(Phase)(0),                    // 61: muster.v1.Phase
+	(*Settings)(nil),              // 62: muster.v1.Settings
+	(*Brake)(nil),                 // 63: muster.v1.Brake
+	(*Security)(nil),              // 64: muster.v1.Security
+	(*WorldSpec)(nil),             // 65: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 66: muster.v1.Timeouts
+	(*Label)(nil),                 // 67: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 68: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 69: muster.v1.Place
+	(*Replica)(nil),               // 70: muster.v1.Replica
+	(*SlowRank)(nil),              // 71: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 72: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 73: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 74: muster.v1.ProcRef
+	(Mode)(0),                     // 75: muster.v1.Mode
+	(Health)(0),                   // 76: muster.v1.Health
+	(*Assignment)(nil),            // 77: muster.v1.Assignment
+	(*FailedActor)(nil),           // 78: muster.v1.FailedActor
+	(Mail_Occasion)(0),            // 79: muster.v1.Mail.Occasion
+	(*TimeWarning)(nil),           // 80: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 81: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 82: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	12,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -6018,72 +6059,75 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	58,  // 39: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
 	36,  // 40: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
 	14,  // 41: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
-	37,  // 42: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	59,  // 43: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	60,  // 44: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	61,  // 45: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	62,  // 46: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	63,  // 47: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	13,  // 48: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	13,  // 49: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
-	38,  // 50: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
-	43,  // 51: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	64,  // 52: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	65,  // 53: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	66,  // 54: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	56,  // 55: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	57,  // 56: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	57,  // 57: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	56,  // 58: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	23,  // 59: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	67,  // 60: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	21,  // 61: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	19,  // 62: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	68,  // 63: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	20,  // 64: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	69,  // 65: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	7,   // 66: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,   // 67: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	57,  // 68: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	58,  // 69: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	18,  // 70: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	39,  // 71: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	70,  // 72: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	30,  // 73: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
-	14,  // 74: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
-	17,  // 75: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
-	1,   // 76: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	40,  // 77: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	71,  // 78: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	72,  // 79: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	73,  // 80: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	66,  // 81: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	74,  // 82: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	75,  // 83: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	65,  // 84: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	76,  // 85: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	77,  // 86: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	24,  // 87: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	73,  // 88: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	73,  // 89: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	52,  // 90: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	52,  // 91: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,   // 92: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	41,  // 93: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	32,  // 94: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	21,  // 95: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	57,  // 96: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	65,  // 97: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	78,  // 98: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
-	79,  // 99: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	75,  // 100: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	80,  // 101: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	81,  // 102: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	103, // [103:103] is the sub-list for method output_type
-	103, // [103:103] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	59,  // 42: muster.v1.JobRecord.deferral:type_name -> muster.v1.Deferral
+	39,  // 43: muster.v1.JobRecord.submitted_limits:type_name -> muster.v1.WorldRecord.Submitted
+	37,  // 44: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	60,  // 45: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	61,  // 46: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	62,  // 47: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	63,  // 48: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	64,  // 49: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	13,  // 50: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	13,  // 51: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
+	38,  // 52: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
+	43,  // 53: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	65,  // 54: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	66,  // 55: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	67,  // 56: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	56,  // 57: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	57,  // 58: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	57,  // 59: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	56,  // 60: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	23,  // 61: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	68,  // 62: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	21,  // 63: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	19,  // 64: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	69,  // 65: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	20,  // 66: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	70,  // 67: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	7,   // 68: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,   // 69: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	57,  // 70: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	58,  // 71: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	18,  // 72: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	39,  // 73: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	71,  // 74: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	30,  // 75: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	14,  // 76: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
+	17,  // 77: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
+	59,  // 78: muster.v1.WorldRecord.deferral:type_name -> muster.v1.Deferral
+	1,   // 79: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	40,  // 80: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	72,  // 81: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	73,  // 82: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	74,  // 83: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	67,  // 84: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	75,  // 85: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	76,  // 86: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	66,  // 87: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	77,  // 88: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	78,  // 89: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	24,  // 90: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	74,  // 91: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	74,  // 92: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	52,  // 93: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	52,  // 94: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,   // 95: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	41,  // 96: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	32,  // 97: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	21,  // 98: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	57,  // 99: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	66,  // 100: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	79,  // 101: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
+	80,  // 102: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	76,  // 103: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	81,  // 104: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	82,  // 105: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	106, // [106:106] is the sub-list for method output_type
+	106, // [106:106] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }

@@ -344,7 +344,10 @@ type UpsertWorldRequest struct {
 	// `numbered`, `again` or `labels_only`.
 	NumberIfTaken bool `protobuf:"varint,510,opt,name=number_if_taken,json=numberIfTaken,proto3" json:"number_if_taken,omitempty"`
 	// As JobSummary.submitter. It is ignored if it has more than 64 bytes.
-	Submitter     string `protobuf:"bytes,511,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	Submitter string `protobuf:"bytes,511,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	// The hold and the begin time of a new world with a program. An existing world keeps its own, and
+	// `again` repeats neither.
+	Deferral      *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -468,6 +471,13 @@ func (x *UpsertWorldRequest) GetSubmitter() string {
 		return x.Submitter
 	}
 	return ""
+}
+
+func (x *UpsertWorldRequest) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
+	}
+	return nil
 }
 
 // UpsertWorldResponse describes the world after the request.
@@ -1307,7 +1317,9 @@ type WorldView struct {
 	// As LatestRun.started_unix_ms.
 	RunStartedUnixMs int64 `protobuf:"varint,610,opt,name=run_started_unix_ms,json=runStartedUnixMs,proto3" json:"run_started_unix_ms,omitempty"`
 	// As JobSummary.bill, for this world alone.
-	Bill          *Bill `protobuf:"bytes,710,opt,name=bill,proto3" json:"bill,omitempty"`
+	Bill *Bill `protobuf:"bytes,710,opt,name=bill,proto3" json:"bill,omitempty"`
+	// Of a living world, also while it runs.
+	Deferral      *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1611,6 +1623,13 @@ func (x *WorldView) GetRunStartedUnixMs() int64 {
 func (x *WorldView) GetBill() *Bill {
 	if x != nil {
 		return x.Bill
+	}
+	return nil
+}
+
+func (x *WorldView) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
 	}
 	return nil
 }
@@ -2092,7 +2111,9 @@ type RestartRequest struct {
 	Resume *RestartRequest_Resume `protobuf:"bytes,431,opt,name=resume,proto3" json:"resume,omitempty"`
 	// With `all`, and without `exec` and `resume`: the world gives up its hosts, queues last, and
 	// gets a fresh time limit. It needs WorldSpec.requeue. A rank may send this for its own world.
-	Requeue       bool `protobuf:"varint,400,opt,name=requeue,proto3" json:"requeue,omitempty"`
+	Requeue bool `protobuf:"varint,400,opt,name=requeue,proto3" json:"requeue,omitempty"`
+	// With `requeue`: the job is held too, as by DeferRequest.hold.
+	Hold          *Hold `protobuf:"bytes,711,opt,name=hold,proto3" json:"hold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2202,6 +2223,13 @@ func (x *RestartRequest) GetRequeue() bool {
 		return x.Requeue
 	}
 	return false
+}
+
+func (x *RestartRequest) GetHold() *Hold {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
 }
 
 // RestartResponse means that the restart has begun.
@@ -4082,7 +4110,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x18muster/v1/forecast.proto\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\x9d\x04\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xcf\x04\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
@@ -4097,7 +4125,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\bnumbered\x18\x9d\x02 \x01(\bR\bnumbered\x12'\n" +
 	"\fafter_number\x18\xde\x02 \x01(\tH\x00R\vafterNumber\x88\x01\x01\x12'\n" +
 	"\x0fnumber_if_taken\x18\xfe\x03 \x01(\bR\rnumberIfTaken\x12\x1d\n" +
-	"\tsubmitter\x18\xff\x03 \x01(\tR\tsubmitterB\x0f\n" +
+	"\tsubmitter\x18\xff\x03 \x01(\tR\tsubmitter\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferralB\x0f\n" +
 	"\r_after_number\"\xed\x01\n" +
 	"\x13UpsertWorldResponse\x12\x1e\n" +
 	"\n" +
@@ -4181,7 +4210,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\x96\v\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xc8\v\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4228,7 +4257,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailure\x12-\n" +
 	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x12.\n" +
 	"\x13run_started_unix_ms\x18\xe2\x04 \x01(\x03R\x10runStartedUnixMs\x12$\n" +
-	"\x04bill\x18\xc6\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\"h\n" +
+	"\x04bill\x18\xc6\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x120\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\"h\n" +
 	"\tPlaceView\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +
@@ -4272,7 +4302,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\rKNOWN_UNKNOWN\x10\x01\x12\x18\n" +
 	"\x14KNOWN_NO_SUPERVISION\x10\x02\x12\x14\n" +
 	"\x10KNOWN_SUPERVISED\x10\x03\x12\x0f\n" +
-	"\vKNOWN_ENDED\x10\x04\"\xa3\x03\n" +
+	"\vKNOWN_ENDED\x10\x04\"\xc9\x03\n" +
 	"\x0eRestartRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
@@ -4286,7 +4316,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0funset_variables\x18\xec\x01 \x03(\tR\x0eunsetVariables\x12\"\n" +
 	"\freset_fields\x18\xed\x01 \x03(\tR\vresetFields\x129\n" +
 	"\x06resume\x18\xaf\x03 \x01(\v2 .muster.v1.RestartRequest.ResumeR\x06resume\x12\x19\n" +
-	"\arequeue\x18\x90\x03 \x01(\bR\arequeue\x1a'\n" +
+	"\arequeue\x18\x90\x03 \x01(\bR\arequeue\x12$\n" +
+	"\x04hold\x18\xc7\x05 \x01(\v2\x0f.muster.v1.HoldR\x04hold\x1a'\n" +
 	"\x06Resume\x12\x1d\n" +
 	"\n" +
 	"fresh_time\x18\x01 \x01(\bR\tfreshTime\"i\n" +
@@ -4502,105 +4533,110 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(*RanksResponse_Machine)(nil),       // 44: muster.v1.RanksResponse.Machine
 	(*WorldSpec)(nil),                   // 45: muster.v1.WorldSpec
 	(*Label)(nil),                       // 46: muster.v1.Label
-	(*Condition)(nil),                   // 47: muster.v1.Condition
-	(*SecretVariable)(nil),              // 48: muster.v1.SecretVariable
-	(Status)(0),                         // 49: muster.v1.Status
-	(Phase)(0),                          // 50: muster.v1.Phase
-	(*Timeouts)(nil),                    // 51: muster.v1.Timeouts
-	(*Cause)(nil),                       // 52: muster.v1.Cause
-	(*Replica)(nil),                     // 53: muster.v1.Replica
-	(*SlowRank)(nil),                    // 54: muster.v1.SlowRank
-	(*TimeAccount)(nil),                 // 55: muster.v1.TimeAccount
-	(Failure)(0),                        // 56: muster.v1.Failure
-	(*Trouble)(nil),                     // 57: muster.v1.Trouble
-	(*Bill)(nil),                        // 58: muster.v1.Bill
-	(*ProcRef)(nil),                     // 59: muster.v1.ProcRef
-	(Health)(0),                         // 60: muster.v1.Health
-	(Mode)(0),                           // 61: muster.v1.Mode
-	(*Assignment)(nil),                  // 62: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 63: muster.v1.RankUsage
-	(*Exec)(nil),                        // 64: muster.v1.Exec
-	(Event_Kind)(0),                     // 65: muster.v1.Event.Kind
-	(*Event)(nil),                       // 66: muster.v1.Event
-	(*Forecast)(nil),                    // 67: muster.v1.Forecast
-	(Assignment_State)(0),               // 68: muster.v1.Assignment.State
+	(*Deferral)(nil),                    // 47: muster.v1.Deferral
+	(*Condition)(nil),                   // 48: muster.v1.Condition
+	(*SecretVariable)(nil),              // 49: muster.v1.SecretVariable
+	(Status)(0),                         // 50: muster.v1.Status
+	(Phase)(0),                          // 51: muster.v1.Phase
+	(*Timeouts)(nil),                    // 52: muster.v1.Timeouts
+	(*Cause)(nil),                       // 53: muster.v1.Cause
+	(*Replica)(nil),                     // 54: muster.v1.Replica
+	(*SlowRank)(nil),                    // 55: muster.v1.SlowRank
+	(*TimeAccount)(nil),                 // 56: muster.v1.TimeAccount
+	(Failure)(0),                        // 57: muster.v1.Failure
+	(*Trouble)(nil),                     // 58: muster.v1.Trouble
+	(*Bill)(nil),                        // 59: muster.v1.Bill
+	(*ProcRef)(nil),                     // 60: muster.v1.ProcRef
+	(Health)(0),                         // 61: muster.v1.Health
+	(Mode)(0),                           // 62: muster.v1.Mode
+	(*Assignment)(nil),                  // 63: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 64: muster.v1.RankUsage
+	(*Exec)(nil),                        // 65: muster.v1.Exec
+	(*Hold)(nil),                        // 66: muster.v1.Hold
+	(Event_Kind)(0),                     // 67: muster.v1.Event.Kind
+	(*Event)(nil),                       // 68: muster.v1.Event
+	(*Forecast)(nil),                    // 69: muster.v1.Forecast
+	(Assignment_State)(0),               // 70: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	4,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
 	45, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
 	46, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
 	7,  // 3: muster.v1.UpsertWorldRequest.image_logins:type_name -> muster.v1.ImageLogin
-	47, // 4: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
-	48, // 5: muster.v1.ImageLogin.credentials:type_name -> muster.v1.SecretVariable
-	4,  // 6: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
-	10, // 7: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
-	1,  // 8: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
-	46, // 9: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
-	46, // 10: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
-	49, // 11: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
-	2,  // 12: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
-	50, // 13: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
-	14, // 14: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
-	11, // 15: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
-	45, // 16: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
-	46, // 17: muster.v1.WorldView.labels:type_name -> muster.v1.Label
-	51, // 18: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
-	47, // 19: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
-	52, // 20: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
-	52, // 21: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
-	16, // 22: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
-	38, // 23: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
-	15, // 24: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
-	53, // 25: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
-	54, // 26: muster.v1.WorldView.slow:type_name -> muster.v1.SlowRank
-	55, // 27: muster.v1.WorldView.account:type_name -> muster.v1.TimeAccount
-	56, // 28: muster.v1.WorldView.failure:type_name -> muster.v1.Failure
-	57, // 29: muster.v1.WorldView.trouble:type_name -> muster.v1.Trouble
-	58, // 30: muster.v1.WorldView.bill:type_name -> muster.v1.Bill
-	59, // 31: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	60, // 32: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	61, // 33: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	46, // 34: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	17, // 35: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	62, // 36: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	63, // 37: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
-	3,  // 38: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	47, // 39: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	16, // 40: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	11, // 41: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	4,  // 42: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	64, // 43: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	41, // 44: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
-	4,  // 45: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 46: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
-	4,  // 47: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	65, // 48: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	66, // 49: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	42, // 50: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	11, // 51: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	34, // 52: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	11, // 53: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	59, // 54: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	14, // 55: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	16, // 56: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	37, // 57: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	38, // 58: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	66, // 59: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	11, // 60: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	67, // 61: muster.v1.ExplainResponse.forecast:type_name -> muster.v1.Forecast
-	59, // 62: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	43, // 63: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	44, // 64: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	11, // 65: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	14, // 66: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	66, // 67: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	60, // 68: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	68, // 69: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	70, // [70:70] is the sub-list for method output_type
-	70, // [70:70] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	47, // 4: muster.v1.UpsertWorldRequest.deferral:type_name -> muster.v1.Deferral
+	48, // 5: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
+	49, // 6: muster.v1.ImageLogin.credentials:type_name -> muster.v1.SecretVariable
+	4,  // 7: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
+	10, // 8: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
+	1,  // 9: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
+	46, // 10: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
+	46, // 11: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
+	50, // 12: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
+	2,  // 13: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
+	51, // 14: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
+	14, // 15: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
+	11, // 16: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
+	45, // 17: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
+	46, // 18: muster.v1.WorldView.labels:type_name -> muster.v1.Label
+	52, // 19: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
+	48, // 20: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
+	53, // 21: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
+	53, // 22: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
+	16, // 23: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
+	38, // 24: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
+	15, // 25: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
+	54, // 26: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
+	55, // 27: muster.v1.WorldView.slow:type_name -> muster.v1.SlowRank
+	56, // 28: muster.v1.WorldView.account:type_name -> muster.v1.TimeAccount
+	57, // 29: muster.v1.WorldView.failure:type_name -> muster.v1.Failure
+	58, // 30: muster.v1.WorldView.trouble:type_name -> muster.v1.Trouble
+	59, // 31: muster.v1.WorldView.bill:type_name -> muster.v1.Bill
+	47, // 32: muster.v1.WorldView.deferral:type_name -> muster.v1.Deferral
+	60, // 33: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	61, // 34: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	62, // 35: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	46, // 36: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	17, // 37: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	63, // 38: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	64, // 39: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	3,  // 40: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	48, // 41: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	16, // 42: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	11, // 43: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	4,  // 44: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	65, // 45: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	41, // 46: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
+	66, // 47: muster.v1.RestartRequest.hold:type_name -> muster.v1.Hold
+	4,  // 48: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 49: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
+	4,  // 50: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	67, // 51: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	68, // 52: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	42, // 53: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	11, // 54: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	34, // 55: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	11, // 56: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	60, // 57: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	14, // 58: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	16, // 59: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	37, // 60: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	38, // 61: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	68, // 62: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	11, // 63: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	69, // 64: muster.v1.ExplainResponse.forecast:type_name -> muster.v1.Forecast
+	60, // 65: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	43, // 66: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	44, // 67: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	11, // 68: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	14, // 69: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	68, // 70: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	61, // 71: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	70, // 72: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	73, // [73:73] is the sub-list for method output_type
+	73, // [73:73] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }

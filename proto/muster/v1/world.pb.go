@@ -884,6 +884,59 @@ func (Mail_Occasion) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{26, 0}
 }
 
+// Kind tells who may release the job.
+type Hold_Kind int32
+
+const (
+	// Only in a request: KIND_USER if the caller owns the job, and otherwise KIND_ADMIN.
+	Hold_KIND_UNSPECIFIED Hold_Kind = 0
+	// The owner may release the job.
+	Hold_KIND_USER Hold_Kind = 1
+	// The owner may neither release nor replace the hold. A user who asks for it gets KIND_USER.
+	Hold_KIND_ADMIN Hold_Kind = 2
+)
+
+// Enum value maps for Hold_Kind.
+var (
+	Hold_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_USER",
+		2: "KIND_ADMIN",
+	}
+	Hold_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_USER":        1,
+		"KIND_ADMIN":       2,
+	}
+)
+
+func (x Hold_Kind) Enum() *Hold_Kind {
+	p := new(Hold_Kind)
+	*p = x
+	return p
+}
+
+func (x Hold_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Hold_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[14].Descriptor()
+}
+
+func (Hold_Kind) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[14]
+}
+
+func (x Hold_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Hold_Kind.Descriptor instead.
+func (Hold_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29, 0}
+}
+
 // Kind of the event.
 type Event_Kind int32
 
@@ -962,6 +1015,8 @@ const (
 	Event_KIND_ACTOR_RECOVERED Event_Kind = 690
 	// A host that has just started is not ready for a world, which waits or moves.
 	Event_KIND_HOST_LATE Event_Kind = 700
+	// A world was held or released, or its begin time was changed.
+	Event_KIND_DEFERRAL Event_Kind = 711
 )
 
 // Enum value maps for Event_Kind.
@@ -1003,6 +1058,7 @@ var (
 		450: "KIND_SLOW",
 		690: "KIND_ACTOR_RECOVERED",
 		700: "KIND_HOST_LATE",
+		711: "KIND_DEFERRAL",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -1041,6 +1097,7 @@ var (
 		"KIND_SLOW":            450,
 		"KIND_ACTOR_RECOVERED": 690,
 		"KIND_HOST_LATE":       700,
+		"KIND_DEFERRAL":        711,
 	}
 )
 
@@ -1055,11 +1112,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[14].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[15].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[14]
+	return &file_muster_v1_world_proto_enumTypes[15]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -1068,7 +1125,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{31, 0}
 }
 
 // Scope is the part of a job that starts again.
@@ -1112,11 +1169,11 @@ func (x Restart_Scope) String() string {
 }
 
 func (Restart_Scope) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[15].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[16].Descriptor()
 }
 
 func (Restart_Scope) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[15]
+	return &file_muster_v1_world_proto_enumTypes[16]
 }
 
 func (x Restart_Scope) Number() protoreflect.EnumNumber {
@@ -1125,7 +1182,7 @@ func (x Restart_Scope) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Restart_Scope.Descriptor instead.
 func (Restart_Scope) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{30, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{32, 0}
 }
 
 // Kind is what is wrong. Of several kinds, a job shows the first.
@@ -1181,11 +1238,11 @@ func (x Trouble_Kind) String() string {
 }
 
 func (Trouble_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[16].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[17].Descriptor()
 }
 
 func (Trouble_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[16]
+	return &file_muster_v1_world_proto_enumTypes[17]
 }
 
 func (x Trouble_Kind) Number() protoreflect.EnumNumber {
@@ -1194,7 +1251,7 @@ func (x Trouble_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trouble_Kind.Descriptor instead.
 func (Trouble_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{33, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{35, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -4013,6 +4070,135 @@ func (x *Condition) GetDetail() *Detail {
 	return nil
 }
 
+// Hold keeps a job out of the queue until it is released. It does not stop a job that runs.
+type Hold struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Who may release the job.
+	Kind Hold_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=muster.v1.Hold_Kind" json:"kind,omitempty"`
+	// Reason, for display; at most 256 bytes. Only those who may read a private job get its reason.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The caller that has held the job, named as an owner would be. Ignored in a request.
+	Holder        string `protobuf:"bytes,3,opt,name=holder,proto3" json:"holder,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Hold) Reset() {
+	*x = Hold{}
+	mi := &file_muster_v1_world_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Hold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Hold) ProtoMessage() {}
+
+func (x *Hold) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Hold.ProtoReflect.Descriptor instead.
+func (*Hold) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *Hold) GetKind() Hold_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Hold_KIND_UNSPECIFIED
+}
+
+func (x *Hold) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Hold) GetHolder() string {
+	if x != nil {
+		return x.Holder
+	}
+	return ""
+}
+
+// Deferral is why a world or job may not ask for hosts. It is absent if nothing defers it. A
+// deferred world that lacks hosts is Pending, but is not in the queue.
+type Deferral struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Present until the job is released.
+	Hold *Hold `protobuf:"bytes,1,opt,name=hold,proto3" json:"hold,omitempty"`
+	// It asks for no hosts before this calendar time, in Unix milliseconds; 0 once that has passed.
+	BeginUnixMs int64 `protobuf:"varint,2,opt,name=begin_unix_ms,json=beginUnixMs,proto3" json:"begin_unix_ms,omitempty"`
+	// Of a task: Array.at_once or the dependencies of its array keep it back. Ignored in a request.
+	ByArray       bool `protobuf:"varint,3,opt,name=by_array,json=byArray,proto3" json:"by_array,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Deferral) Reset() {
+	*x = Deferral{}
+	mi := &file_muster_v1_world_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Deferral) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Deferral) ProtoMessage() {}
+
+func (x *Deferral) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Deferral.ProtoReflect.Descriptor instead.
+func (*Deferral) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *Deferral) GetHold() *Hold {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
+func (x *Deferral) GetBeginUnixMs() int64 {
+	if x != nil {
+		return x.BeginUnixMs
+	}
+	return 0
+}
+
+func (x *Deferral) GetByArray() bool {
+	if x != nil {
+		return x.ByArray
+	}
+	return false
+}
+
 // Event is something that happened in the cluster.
 type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4071,7 +4257,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4269,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4282,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -4280,7 +4466,7 @@ type Restart struct {
 
 func (x *Restart) Reset() {
 	*x = Restart{}
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4292,7 +4478,7 @@ func (x *Restart) String() string {
 func (*Restart) ProtoMessage() {}
 
 func (x *Restart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4305,7 +4491,7 @@ func (x *Restart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restart.ProtoReflect.Descriptor instead.
 func (*Restart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Restart) GetScope() Restart_Scope {
@@ -4337,7 +4523,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4349,7 +4535,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4362,7 +4548,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -4407,7 +4593,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[32]
+	mi := &file_muster_v1_world_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4419,7 +4605,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[32]
+	mi := &file_muster_v1_world_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4432,7 +4618,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{32}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Replica) GetJob() string {
@@ -4494,7 +4680,7 @@ type Trouble struct {
 
 func (x *Trouble) Reset() {
 	*x = Trouble{}
-	mi := &file_muster_v1_world_proto_msgTypes[33]
+	mi := &file_muster_v1_world_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4506,7 +4692,7 @@ func (x *Trouble) String() string {
 func (*Trouble) ProtoMessage() {}
 
 func (x *Trouble) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[33]
+	mi := &file_muster_v1_world_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4705,7 @@ func (x *Trouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
 func (*Trouble) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{33}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Trouble) GetKind() Trouble_Kind {
@@ -4853,7 +5039,20 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
 	"\bwas_live\x18\x05 \x01(\bR\awasLive\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xd3\v\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\x9d\x01\n" +
+	"\x04Hold\x12(\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x14.muster.v1.Hold.KindR\x04kind\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06holder\x18\x03 \x01(\tR\x06holder\";\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
+	"\tKIND_USER\x10\x01\x12\x0e\n" +
+	"\n" +
+	"KIND_ADMIN\x10\x02\"n\n" +
+	"\bDeferral\x12#\n" +
+	"\x04hold\x18\x01 \x01(\v2\x0f.muster.v1.HoldR\x04hold\x12\"\n" +
+	"\rbegin_unix_ms\x18\x02 \x01(\x03R\vbeginUnixMs\x12\x19\n" +
+	"\bby_array\x18\x03 \x01(\bR\abyArray\"\xe7\v\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -4882,7 +5081,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
 	"\x03job\x18\xa2\x02 \x01(\tR\x03job\x12*\n" +
 	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x12-\n" +
-	"\arestart\x18\xbc\x05 \x01(\v2\x12.muster.v1.RestartR\arestart\"\xd2\x05\n" +
+	"\arestart\x18\xbc\x05 \x01(\v2\x12.muster.v1.RestartR\arestart\"\xe6\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -4923,7 +5122,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bKIND_GPU\x10\xb7\x02\x12\x0e\n" +
 	"\tKIND_SLOW\x10\xc2\x03\x12\x19\n" +
 	"\x14KIND_ACTOR_RECOVERED\x10\xb2\x05\x12\x13\n" +
-	"\x0eKIND_HOST_LATE\x10\xbc\x05\"\xb8\x01\n" +
+	"\x0eKIND_HOST_LATE\x10\xbc\x05\x12\x12\n" +
+	"\rKIND_DEFERRAL\x10\xc7\x05\"\xb8\x01\n" +
 	"\aRestart\x12.\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x18.muster.v1.Restart.ScopeR\x05scope\x12,\n" +
 	"\x05fault\x18\x02 \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\"O\n" +
@@ -5019,8 +5219,8 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
 	(Mode)(0),                 // 1: muster.v1.Mode
@@ -5036,101 +5236,106 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(Standby_State)(0),        // 11: muster.v1.Standby.State
 	(Cause_Fault)(0),          // 12: muster.v1.Cause.Fault
 	(Mail_Occasion)(0),        // 13: muster.v1.Mail.Occasion
-	(Event_Kind)(0),           // 14: muster.v1.Event.Kind
-	(Restart_Scope)(0),        // 15: muster.v1.Restart.Scope
-	(Trouble_Kind)(0),         // 16: muster.v1.Trouble.Kind
-	(*Label)(nil),             // 17: muster.v1.Label
-	(*ProcRef)(nil),           // 18: muster.v1.ProcRef
-	(*Shape)(nil),             // 19: muster.v1.Shape
-	(*Exec)(nil),              // 20: muster.v1.Exec
-	(*Image)(nil),             // 21: muster.v1.Image
-	(*Mount)(nil),             // 22: muster.v1.Mount
-	(*SecretVariable)(nil),    // 23: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),     // 24: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),        // 25: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),        // 26: muster.v1.PhaseLimit
-	(*Assignment)(nil),        // 27: muster.v1.Assignment
-	(*Exit)(nil),              // 28: muster.v1.Exit
-	(*RankUsage)(nil),         // 29: muster.v1.RankUsage
-	(*GPUUsage)(nil),          // 30: muster.v1.GPUUsage
-	(*Standby)(nil),           // 31: muster.v1.Standby
-	(*Cause)(nil),             // 32: muster.v1.Cause
-	(*Timeouts)(nil),          // 33: muster.v1.Timeouts
-	(*WorldSpec)(nil),         // 34: muster.v1.WorldSpec
-	(*CallerLease)(nil),       // 35: muster.v1.CallerLease
-	(*Ulimits)(nil),           // 36: muster.v1.Ulimits
-	(*Elastic)(nil),           // 37: muster.v1.Elastic
-	(*Upload)(nil),            // 38: muster.v1.Upload
-	(*Archive)(nil),           // 39: muster.v1.Archive
-	(*Environment)(nil),       // 40: muster.v1.Environment
-	(*Resources)(nil),         // 41: muster.v1.Resources
-	(*NodeRates)(nil),         // 42: muster.v1.NodeRates
-	(*Mail)(nil),              // 43: muster.v1.Mail
-	(*TimeWarning)(nil),       // 44: muster.v1.TimeWarning
-	(*Condition)(nil),         // 45: muster.v1.Condition
-	(*Event)(nil),             // 46: muster.v1.Event
-	(*Restart)(nil),           // 47: muster.v1.Restart
-	(*WorldDrop)(nil),         // 48: muster.v1.WorldDrop
-	(*Replica)(nil),           // 49: muster.v1.Replica
-	(*Trouble)(nil),           // 50: muster.v1.Trouble
-	(*GPUFault)(nil),          // 51: muster.v1.GPUFault
-	(*Detail)(nil),            // 52: muster.v1.Detail
+	(Hold_Kind)(0),            // 14: muster.v1.Hold.Kind
+	(Event_Kind)(0),           // 15: muster.v1.Event.Kind
+	(Restart_Scope)(0),        // 16: muster.v1.Restart.Scope
+	(Trouble_Kind)(0),         // 17: muster.v1.Trouble.Kind
+	(*Label)(nil),             // 18: muster.v1.Label
+	(*ProcRef)(nil),           // 19: muster.v1.ProcRef
+	(*Shape)(nil),             // 20: muster.v1.Shape
+	(*Exec)(nil),              // 21: muster.v1.Exec
+	(*Image)(nil),             // 22: muster.v1.Image
+	(*Mount)(nil),             // 23: muster.v1.Mount
+	(*SecretVariable)(nil),    // 24: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),     // 25: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),        // 26: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),        // 27: muster.v1.PhaseLimit
+	(*Assignment)(nil),        // 28: muster.v1.Assignment
+	(*Exit)(nil),              // 29: muster.v1.Exit
+	(*RankUsage)(nil),         // 30: muster.v1.RankUsage
+	(*GPUUsage)(nil),          // 31: muster.v1.GPUUsage
+	(*Standby)(nil),           // 32: muster.v1.Standby
+	(*Cause)(nil),             // 33: muster.v1.Cause
+	(*Timeouts)(nil),          // 34: muster.v1.Timeouts
+	(*WorldSpec)(nil),         // 35: muster.v1.WorldSpec
+	(*CallerLease)(nil),       // 36: muster.v1.CallerLease
+	(*Ulimits)(nil),           // 37: muster.v1.Ulimits
+	(*Elastic)(nil),           // 38: muster.v1.Elastic
+	(*Upload)(nil),            // 39: muster.v1.Upload
+	(*Archive)(nil),           // 40: muster.v1.Archive
+	(*Environment)(nil),       // 41: muster.v1.Environment
+	(*Resources)(nil),         // 42: muster.v1.Resources
+	(*NodeRates)(nil),         // 43: muster.v1.NodeRates
+	(*Mail)(nil),              // 44: muster.v1.Mail
+	(*TimeWarning)(nil),       // 45: muster.v1.TimeWarning
+	(*Condition)(nil),         // 46: muster.v1.Condition
+	(*Hold)(nil),              // 47: muster.v1.Hold
+	(*Deferral)(nil),          // 48: muster.v1.Deferral
+	(*Event)(nil),             // 49: muster.v1.Event
+	(*Restart)(nil),           // 50: muster.v1.Restart
+	(*WorldDrop)(nil),         // 51: muster.v1.WorldDrop
+	(*Replica)(nil),           // 52: muster.v1.Replica
+	(*Trouble)(nil),           // 53: muster.v1.Trouble
+	(*GPUFault)(nil),          // 54: muster.v1.GPUFault
+	(*Detail)(nil),            // 55: muster.v1.Detail
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	17, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	23, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	18, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	24, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	7,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	21, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
-	22, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	22, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	23, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
 	8,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	26, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	27, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
 	9,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	28, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	29, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
 	10, // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
-	29, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	31, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	30, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	30, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	32, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	31, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
 	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	28, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	29, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
 	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	51, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	52, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
-	19, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	20, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	54, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	55, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
+	20, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	21, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
 	5,  // 21: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	33, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	17, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	24, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	25, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	41, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	44, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	37, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	38, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	40, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	36, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	35, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
-	43, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
-	42, // 34: muster.v1.Resources.node_rates:type_name -> muster.v1.NodeRates
+	34, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	18, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	25, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	26, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	42, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	45, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	38, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	39, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	41, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	37, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	36, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
+	44, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
+	43, // 34: muster.v1.Resources.node_rates:type_name -> muster.v1.NodeRates
 	13, // 35: muster.v1.Mail.occasions:type_name -> muster.v1.Mail.Occasion
 	3,  // 36: muster.v1.Condition.status:type_name -> muster.v1.Status
-	52, // 37: muster.v1.Condition.detail:type_name -> muster.v1.Detail
-	14, // 38: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 39: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 40: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 41: muster.v1.Event.health:type_name -> muster.v1.Health
-	28, // 42: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	48, // 43: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	52, // 44: muster.v1.Event.detail:type_name -> muster.v1.Detail
-	47, // 45: muster.v1.Event.restart:type_name -> muster.v1.Restart
-	15, // 46: muster.v1.Restart.scope:type_name -> muster.v1.Restart.Scope
-	12, // 47: muster.v1.Restart.fault:type_name -> muster.v1.Cause.Fault
-	16, // 48: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
-	49, // [49:49] is the sub-list for method output_type
-	49, // [49:49] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	55, // 37: muster.v1.Condition.detail:type_name -> muster.v1.Detail
+	14, // 38: muster.v1.Hold.kind:type_name -> muster.v1.Hold.Kind
+	47, // 39: muster.v1.Deferral.hold:type_name -> muster.v1.Hold
+	15, // 40: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 41: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 42: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 43: muster.v1.Event.health:type_name -> muster.v1.Health
+	29, // 44: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	51, // 45: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	55, // 46: muster.v1.Event.detail:type_name -> muster.v1.Detail
+	50, // 47: muster.v1.Event.restart:type_name -> muster.v1.Restart
+	16, // 48: muster.v1.Restart.scope:type_name -> muster.v1.Restart.Scope
+	12, // 49: muster.v1.Restart.fault:type_name -> muster.v1.Cause.Fault
+	17, // 50: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
+	51, // [51:51] is the sub-list for method output_type
+	51, // [51:51] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -5151,8 +5356,8 @@ func file_muster_v1_world_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      17,
-			NumMessages:   34,
+			NumEnums:      18,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

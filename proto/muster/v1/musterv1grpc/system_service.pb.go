@@ -25,7 +25,7 @@ var File_muster_v1_system_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x15muster/v1/stats.proto\x1a\x16muster/v1/system.proto2\x87\r\n" +
+	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x15muster/v1/stats.proto\x1a\x16muster/v1/system.proto2\xc3\r\n" +
 	"\rSystemService\x12L\n" +
 	"\vUpsertWorld\x12\x1d.muster.v1.UpsertWorldRequest\x1a\x1e.muster.v1.UpsertWorldResponse\x127\n" +
 	"\x04Stop\x12\x16.muster.v1.StopRequest\x1a\x17.muster.v1.StopResponse\x127\n" +
@@ -51,7 +51,8 @@ const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\x05Teams\x12\x17.muster.v1.TeamsRequest\x1a\x18.muster.v1.TeamsResponse\x12@\n" +
 	"\aSetTeam\x12\x19.muster.v1.SetTeamRequest\x1a\x1a.muster.v1.SetTeamResponse\x12O\n" +
 	"\fSetTimeLimit\x12\x1e.muster.v1.SetTimeLimitRequest\x1a\x1f.muster.v1.SetTimeLimitResponse\x12L\n" +
-	"\vSetPriority\x12\x1d.muster.v1.SetPriorityRequest\x1a\x1e.muster.v1.SetPriorityResponseB2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
+	"\vSetPriority\x12\x1d.muster.v1.SetPriorityRequest\x1a\x1e.muster.v1.SetPriorityResponse\x12:\n" +
+	"\x05Defer\x12\x17.muster.v1.DeferRequest\x1a\x18.muster.v1.DeferResponseB2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
 
 var file_muster_v1_system_service_proto_goTypes = []any{
 	(*v1.UpsertWorldRequest)(nil),       // 0: muster.v1.UpsertWorldRequest
@@ -79,31 +80,33 @@ var file_muster_v1_system_service_proto_goTypes = []any{
 	(*v1.SetTeamRequest)(nil),           // 22: muster.v1.SetTeamRequest
 	(*v1.SetTimeLimitRequest)(nil),      // 23: muster.v1.SetTimeLimitRequest
 	(*v1.SetPriorityRequest)(nil),       // 24: muster.v1.SetPriorityRequest
-	(*v1.UpsertWorldResponse)(nil),      // 25: muster.v1.UpsertWorldResponse
-	(*v1.StopResponse)(nil),             // 26: muster.v1.StopResponse
-	(*v1.ViewResponse)(nil),             // 27: muster.v1.ViewResponse
-	(*v1.RanksResponse)(nil),            // 28: muster.v1.RanksResponse
-	(*v1.WorldSupervisionResponse)(nil), // 29: muster.v1.WorldSupervisionResponse
-	(*v1.RestartResponse)(nil),          // 30: muster.v1.RestartResponse
-	(*v1.SignalResponse)(nil),           // 31: muster.v1.SignalResponse
-	(*v1.LogsResponse)(nil),             // 32: muster.v1.LogsResponse
-	(*v1.DumpResponse)(nil),             // 33: muster.v1.DumpResponse
-	(*v1.StatsResponse)(nil),            // 34: muster.v1.StatsResponse
-	(*v1.ExecResponse)(nil),             // 35: muster.v1.ExecResponse
-	(*v1.DeleteWorldResponse)(nil),      // 36: muster.v1.DeleteWorldResponse
-	(*v1.StartResponse)(nil),            // 37: muster.v1.StartResponse
-	(*v1.WatchResponse)(nil),            // 38: muster.v1.WatchResponse
-	(*v1.HistoryResponse)(nil),          // 39: muster.v1.HistoryResponse
-	(*v1.ViewStopResponse)(nil),         // 40: muster.v1.ViewStopResponse
-	(*v1.HostsResponse)(nil),            // 41: muster.v1.HostsResponse
-	(*v1.ScheduleHostResponse)(nil),     // 42: muster.v1.ScheduleHostResponse
-	(*v1.ExplainResponse)(nil),          // 43: muster.v1.ExplainResponse
-	(*v1.QueueResponse)(nil),            // 44: muster.v1.QueueResponse
-	(*v1.UsageResponse)(nil),            // 45: muster.v1.UsageResponse
-	(*v1.TeamsResponse)(nil),            // 46: muster.v1.TeamsResponse
-	(*v1.SetTeamResponse)(nil),          // 47: muster.v1.SetTeamResponse
-	(*v1.SetTimeLimitResponse)(nil),     // 48: muster.v1.SetTimeLimitResponse
-	(*v1.SetPriorityResponse)(nil),      // 49: muster.v1.SetPriorityResponse
+	(*v1.DeferRequest)(nil),             // 25: muster.v1.DeferRequest
+	(*v1.UpsertWorldResponse)(nil),      // 26: muster.v1.UpsertWorldResponse
+	(*v1.StopResponse)(nil),             // 27: muster.v1.StopResponse
+	(*v1.ViewResponse)(nil),             // 28: muster.v1.ViewResponse
+	(*v1.RanksResponse)(nil),            // 29: muster.v1.RanksResponse
+	(*v1.WorldSupervisionResponse)(nil), // 30: muster.v1.WorldSupervisionResponse
+	(*v1.RestartResponse)(nil),          // 31: muster.v1.RestartResponse
+	(*v1.SignalResponse)(nil),           // 32: muster.v1.SignalResponse
+	(*v1.LogsResponse)(nil),             // 33: muster.v1.LogsResponse
+	(*v1.DumpResponse)(nil),             // 34: muster.v1.DumpResponse
+	(*v1.StatsResponse)(nil),            // 35: muster.v1.StatsResponse
+	(*v1.ExecResponse)(nil),             // 36: muster.v1.ExecResponse
+	(*v1.DeleteWorldResponse)(nil),      // 37: muster.v1.DeleteWorldResponse
+	(*v1.StartResponse)(nil),            // 38: muster.v1.StartResponse
+	(*v1.WatchResponse)(nil),            // 39: muster.v1.WatchResponse
+	(*v1.HistoryResponse)(nil),          // 40: muster.v1.HistoryResponse
+	(*v1.ViewStopResponse)(nil),         // 41: muster.v1.ViewStopResponse
+	(*v1.HostsResponse)(nil),            // 42: muster.v1.HostsResponse
+	(*v1.ScheduleHostResponse)(nil),     // 43: muster.v1.ScheduleHostResponse
+	(*v1.ExplainResponse)(nil),          // 44: muster.v1.ExplainResponse
+	(*v1.QueueResponse)(nil),            // 45: muster.v1.QueueResponse
+	(*v1.UsageResponse)(nil),            // 46: muster.v1.UsageResponse
+	(*v1.TeamsResponse)(nil),            // 47: muster.v1.TeamsResponse
+	(*v1.SetTeamResponse)(nil),          // 48: muster.v1.SetTeamResponse
+	(*v1.SetTimeLimitResponse)(nil),     // 49: muster.v1.SetTimeLimitResponse
+	(*v1.SetPriorityResponse)(nil),      // 50: muster.v1.SetPriorityResponse
+	(*v1.DeferResponse)(nil),            // 51: muster.v1.DeferResponse
 }
 var file_muster_v1_system_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.SystemService.UpsertWorld:input_type -> muster.v1.UpsertWorldRequest
@@ -131,33 +134,35 @@ var file_muster_v1_system_service_proto_depIdxs = []int32{
 	22, // 22: muster.v1.SystemService.SetTeam:input_type -> muster.v1.SetTeamRequest
 	23, // 23: muster.v1.SystemService.SetTimeLimit:input_type -> muster.v1.SetTimeLimitRequest
 	24, // 24: muster.v1.SystemService.SetPriority:input_type -> muster.v1.SetPriorityRequest
-	25, // 25: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
-	26, // 26: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
-	27, // 27: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
-	28, // 28: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
-	29, // 29: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
-	30, // 30: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
-	31, // 31: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
-	32, // 32: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
-	33, // 33: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
-	34, // 34: muster.v1.SystemService.Stats:output_type -> muster.v1.StatsResponse
-	35, // 35: muster.v1.SystemService.Exec:output_type -> muster.v1.ExecResponse
-	36, // 36: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
-	37, // 37: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
-	38, // 38: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
-	39, // 39: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
-	40, // 40: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
-	41, // 41: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
-	42, // 42: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
-	43, // 43: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
-	44, // 44: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
-	45, // 45: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
-	46, // 46: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
-	47, // 47: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
-	48, // 48: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
-	49, // 49: muster.v1.SystemService.SetPriority:output_type -> muster.v1.SetPriorityResponse
-	25, // [25:50] is the sub-list for method output_type
-	0,  // [0:25] is the sub-list for method input_type
+	25, // 25: muster.v1.SystemService.Defer:input_type -> muster.v1.DeferRequest
+	26, // 26: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
+	27, // 27: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
+	28, // 28: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
+	29, // 29: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
+	30, // 30: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
+	31, // 31: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
+	32, // 32: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
+	33, // 33: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
+	34, // 34: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
+	35, // 35: muster.v1.SystemService.Stats:output_type -> muster.v1.StatsResponse
+	36, // 36: muster.v1.SystemService.Exec:output_type -> muster.v1.ExecResponse
+	37, // 37: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
+	38, // 38: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
+	39, // 39: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
+	40, // 40: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
+	41, // 41: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
+	42, // 42: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
+	43, // 43: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
+	44, // 44: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
+	45, // 45: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
+	46, // 46: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
+	47, // 47: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
+	48, // 48: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
+	49, // 49: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
+	50, // 50: muster.v1.SystemService.SetPriority:output_type -> muster.v1.SetPriorityResponse
+	51, // 51: muster.v1.SystemService.Defer:output_type -> muster.v1.DeferResponse
+	26, // [26:52] is the sub-list for method output_type
+	0,  // [0:26] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

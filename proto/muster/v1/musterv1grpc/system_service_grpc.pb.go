@@ -45,6 +45,7 @@ const (
 	SystemService_SetTeam_FullMethodName          = "/muster.v1.SystemService/SetTeam"
 	SystemService_SetTimeLimit_FullMethodName     = "/muster.v1.SystemService/SetTimeLimit"
 	SystemService_SetPriority_FullMethodName      = "/muster.v1.SystemService/SetPriority"
+	SystemService_Defer_FullMethodName            = "/muster.v1.SystemService/Defer"
 )
 
 // SystemServiceClient is the client API for SystemService service.
@@ -107,6 +108,8 @@ type SystemServiceClient interface {
 	SetTimeLimit(ctx context.Context, in *v1.SetTimeLimitRequest, opts ...grpc.CallOption) (*v1.SetTimeLimitResponse, error)
 	// SetPriority changes the priority of a world or job, without a restart.
 	SetPriority(ctx context.Context, in *v1.SetPriorityRequest, opts ...grpc.CallOption) (*v1.SetPriorityResponse, error)
+	// Defer holds or releases a job, changes its begin time, or removes its dependencies.
+	Defer(ctx context.Context, in *v1.DeferRequest, opts ...grpc.CallOption) (*v1.DeferResponse, error)
 }
 
 type systemServiceClient struct {
@@ -379,6 +382,16 @@ func (c *systemServiceClient) SetPriority(ctx context.Context, in *v1.SetPriorit
 	return out, nil
 }
 
+func (c *systemServiceClient) Defer(ctx context.Context, in *v1.DeferRequest, opts ...grpc.CallOption) (*v1.DeferResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.DeferResponse)
+	err := c.cc.Invoke(ctx, SystemService_Defer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SystemServiceServer is the server API for SystemService service.
 // All implementations must embed UnimplementedSystemServiceServer
 // for forward compatibility.
@@ -439,6 +452,8 @@ type SystemServiceServer interface {
 	SetTimeLimit(context.Context, *v1.SetTimeLimitRequest) (*v1.SetTimeLimitResponse, error)
 	// SetPriority changes the priority of a world or job, without a restart.
 	SetPriority(context.Context, *v1.SetPriorityRequest) (*v1.SetPriorityResponse, error)
+	// Defer holds or releases a job, changes its begin time, or removes its dependencies.
+	Defer(context.Context, *v1.DeferRequest) (*v1.DeferResponse, error)
 	mustEmbedUnimplementedSystemServiceServer()
 }
 
@@ -523,6 +538,9 @@ func (UnimplementedSystemServiceServer) SetTimeLimit(context.Context, *v1.SetTim
 }
 func (UnimplementedSystemServiceServer) SetPriority(context.Context, *v1.SetPriorityRequest) (*v1.SetPriorityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetPriority not implemented")
+}
+func (UnimplementedSystemServiceServer) Defer(context.Context, *v1.DeferRequest) (*v1.DeferResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Defer not implemented")
 }
 func (UnimplementedSystemServiceServer) mustEmbedUnimplementedSystemServiceServer() {}
 func (UnimplementedSystemServiceServer) testEmbeddedByValue()                       {}
@@ -977,6 +995,24 @@ func _SystemService_SetPriority_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SystemService_Defer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.DeferRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SystemServiceServer).Defer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SystemService_Defer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SystemServiceServer).Defer(ctx, req.(*v1.DeferRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // SystemService_ServiceDesc is the grpc.ServiceDesc for SystemService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1075,6 +1111,10 @@ var SystemService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetPriority",
 			Handler:    _SystemService_SetPriority_Handler,
+		},
+		{
+			MethodName: "Defer",
+			Handler:    _SystemService_Defer_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
