@@ -119,6 +119,12 @@ const (
 	DevicesAll    = "all"
 )
 
+// The values of the setting visibility. Its field is empty for visibleToTeam.
+const (
+	visibleToPool = "pool"
+	visibleToTeam = "team"
+)
+
 // DefaultSettings returns the settings of a new cluster.
 func DefaultSettings() *musterv1.Settings {
 	return &musterv1.Settings{
@@ -189,7 +195,7 @@ const (
 	SettingURL    // text, may be empty
 	SettingList   // addresses with commas between them; empty stands for any
 	SettingKeys   // keys of labels, Xids or a partition, with commas; empty stands for none
-	SettingChoice // DevicesBySlot or DevicesAll
+	SettingChoice // one of two words; see ChoicesOfSetting
 	SettingSize   // bytes
 )
 
@@ -224,7 +230,16 @@ const (
 	evictionTimeoutSetting  = "eviction-timeout"
 	orphanStopSetting       = "orphan-stop"
 	defaultPartitionSetting = "default-partition"
+	visibilitySetting       = "visibility"
 )
+
+// ChoicesOfSetting returns the two values of a SettingChoice. An empty field stands for ifEmpty.
+func ChoicesOfSetting(name string) (other, ifEmpty string) {
+	if name == visibilitySetting {
+		return visibleToPool, visibleToTeam
+	}
+	return DevicesBySlot, DevicesAll
+}
 
 // timeoutRows has the settings that a world may override, and the grace, which must agree with
 // them.
@@ -332,6 +347,9 @@ var settingRows = slices.Concat(timeoutRows, []settingRow{{
 }, {
 	name: defaultPartitionSetting, since: partitionsHaveDefault, listKind: SettingKeys,
 	list: func(s *musterv1.Settings) *string { return &s.DefaultPartition },
+}, {
+	name: visibilitySetting, since: poolMayBeVisible, listKind: SettingChoice,
+	list: func(s *musterv1.Settings) *string { return &s.Visibility },
 }})
 
 // kind returns the kind of the setting's value.
@@ -420,6 +438,9 @@ func applySettingChange(s *musterv1.Settings, c *musterv1.SettingChange, version
 			return fmt.Errorf("setting %s takes its value in the field list", row.name)
 		}
 		*row.list(s) = c.GetList()
+		if s.Visibility == visibleToTeam { // so that equal settings are equal messages
+			s.Visibility = ""
+		}
 	default:
 		return fmt.Errorf("setting %s cannot be %d", row.name, value)
 	}
@@ -565,6 +586,7 @@ const (
 // allowed. Of the addresses in a SettingList, only the length is checked.
 func checkSettingList(setting Setting) error {
 	name, list := setting.Name, setting.List
+	other, ifEmpty := ChoicesOfSetting(name)
 	switch {
 	case len(list) > maxSettingListBytes:
 		return fmt.Errorf("%s has %d bytes: at most %d", name, len(list), maxSettingListBytes)
@@ -575,8 +597,8 @@ func checkSettingList(setting Setting) error {
 		return err
 	case name == defaultPartitionSetting:
 		return checkDefaultPartition(list)
-	case setting.Kind == SettingChoice && list != DevicesBySlot && list != DevicesAll:
-		return fmt.Errorf("%s %+.80q: use %s or %s", name, list, DevicesBySlot, DevicesAll)
+	case setting.Kind == SettingChoice && list != other && list != ifEmpty:
+		return fmt.Errorf("%s %+.80q: use %s or %s", name, list, other, ifEmpty)
 	case setting.Kind == SettingKeys && !areTopologyKeys(strings.Split(list, ",")):
 		return fmt.Errorf("%s %+.80q: name up to %d keys of labels, each once and the widest first, such as zone,rack",
 			name, list, maxTopologyLevels)
@@ -618,7 +640,8 @@ func (s Setting) String() string {
 	case SettingKeys:
 		return cmp.Or(s.List, "none")
 	case SettingChoice:
-		return cmp.Or(s.List, DevicesAll)
+		_, ifEmpty := ChoicesOfSetting(s.Name)
+		return cmp.Or(s.List, ifEmpty)
 	case SettingSwitch:
 		return strconv.FormatBool(s.Value == 1)
 	case SettingCount:

@@ -26,8 +26,8 @@ import (
 //	reserved worlds   those that the reader's rights cover         redactHostView
 //	survivors         their devices and process ids                viewSurvivors
 //
-// Each reader gets only the places of worlds that its rights cover. The used room includes all
-// places.
+// Each reader gets the places of worlds that its rights cover. It may also ask for the others,
+// redacted (view_visibility.go). The used room includes all places.
 //
 // hosts_pool.txt and hosts_allowance.txt in testdata show these views.
 
@@ -67,7 +67,11 @@ func (read StepReader) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1
 		if h == nil || len(r.Hosts) == MaxPage || !s.isHostListed(rights, q, h) {
 			return worldCost
 		}
-		r.Hosts = append(r.Hosts, s.viewHost(rights, h, avoiders))
+		v := s.viewHost(rights, h, avoiders)
+		if q.GetWithPool() && s.ShowsPoolTo(rights) {
+			v.Places = append(v.Places, s.viewPlacesOfOthers(rights, h)...)
+		}
+		r.Hosts = append(r.Hosts, v)
 		return hostViewCost + worldCost*(len(h.places)+len(h.rec.Gpus))
 	})
 	if err != nil {
@@ -240,15 +244,32 @@ func (s *State) redactHostView(r Rights, v *musterv1.HostView) {
 // reader may not see, it adds only the devices.
 func (s *State) viewPlacesOnHost(r Rights, h *host, v *musterv1.HostView) {
 	for _, p := range h.places[:min(len(h.places), maxListedPlaces)] {
-		w := s.worlds[p.World].rec
-		if r.covers(w.Team) {
-			from, to := RanksOf(w, p.Place)
-			v.Places = append(v.Places, &musterv1.HostedPlace{
-				World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices, Owner: w.Owner,
-				DrainEffect: s.drainEffectOnPlace(h, p),
-			})
+		if r.covers(s.worlds[p.World].rec.Team) {
+			v.Places = append(v.Places, s.viewHostedPlace(h, p))
 		}
 		v.UsedDevices = append(v.UsedDevices, p.Devices...)
+	}
+}
+
+// viewPlacesOfOthers returns the places that viewPlacesOnHost omits, redacted.
+func (s *State) viewPlacesOfOthers(r Rights, h *host) (places []*musterv1.HostedPlace) {
+	for _, p := range h.places[:min(len(h.places), maxListedPlaces)] {
+		if w := s.worlds[p.World].rec; !r.covers(w.Team) {
+			v := s.viewHostedPlace(h, p)
+			v.JobGeneration = cmp.Or(w.Replica.GetGeneration(), w.Generation)
+			places = append(places, Redact(v))
+		}
+	}
+	slices.SortStableFunc(places, func(a, b *musterv1.HostedPlace) int { return cmp.Compare(a.JobGeneration, b.JobGeneration) })
+	return places
+}
+
+func (s *State) viewHostedPlace(h *host, p *musterv1.PlaceRecord) *musterv1.HostedPlace {
+	w := s.worlds[p.World].rec
+	from, to := RanksOf(w, p.Place)
+	return &musterv1.HostedPlace{
+		World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices, Owner: w.Owner,
+		DrainEffect: s.drainEffectOnPlace(h, p),
 	}
 }
 

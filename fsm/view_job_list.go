@@ -23,6 +23,9 @@ import (
 // A request with generations has one section instead, which looks those up in their order. If all
 // patterns are plain names, each section looks those up, and visits no other living job or record.
 //
+// A request may also ask for the jobs of other teams, redacted (view_visibility.go). Their living
+// arrays and jobs of roles are in section 1, since a token of section 0 would bisect their names.
+//
 // The history can be large, and a request may select few of its records. Apply waits for readers,
 // so a page is collected in short steps:
 //
@@ -51,6 +54,9 @@ type JobList struct {
 	patterns []string // those of the request, in the syntax of path.Match
 	names    []string // the same, sorted, if none has a wildcard; else nil
 	nowMs    int64    // the wall clock
+
+	showsPool bool     // the present step also lists the jobs of other teams
+	otherJobs []uint64 // the generations of their living arrays and jobs of roles; see jobsOfOthers
 
 	jobs        []*musterv1.JobSummary // the page so far
 	newlyQueued []queuedJob
@@ -149,6 +155,8 @@ func (s *State) continueList(r Rights, l *JobList) (more bool) {
 	l.steps++
 	l.cost = 0
 	l.isNameHidden = false
+	filtersHiddenFields := len(l.patterns) > 0 || len(l.q.GetLabels()) > 0 || l.q.GetOnlyTroubled()
+	l.showsPool = l.q.GetWithPool() && !filtersHiddenFields && s.ShowsPoolTo(r)
 	// Each of these functions reports whether it has reached the end of its section.
 	sections := [listSections]func(Rights, *JobList) bool{s.listLivingJobs, s.listLivingWorlds, s.listEnded}
 	if len(l.q.GetGenerations()) > 0 {
@@ -283,15 +291,55 @@ func (s *State) candidateJobs(l *JobList) iter.Seq2[string, *job] {
 
 // listLivingWorlds continues section 1.
 func (s *State) listLivingWorlds(r Rights, l *JobList) (done bool) {
-	for generation := range s.candidateWorlds(l) {
+	for generation := range mergeAscending(s.candidateWorlds(l), s.jobsOfOthers(r, l)) {
 		l.number = generation
 		if l.isStepOver() {
 			return false
 		}
 		l.cost += scanCost
-		s.listWorld(r, l, s.byGeneration[generation].rec)
+		if w := s.byGeneration[generation]; w != nil {
+			s.listWorld(r, l, w.rec)
+		} else if j := s.jobs.byGeneration[generation]; j != nil && !j.hasEnded() {
+			s.listJob(r, l, j)
+		}
 	}
 	return true
+}
+
+// jobsOfOthers returns the generations of the redacted arrays and jobs of roles that section 1 has
+// yet to visit, in order. No index has those, so it collects them only once for each page.
+func (s *State) jobsOfOthers(r Rights, l *JobList) []uint64 {
+	if !l.showsPool {
+		return nil
+	}
+	if l.otherJobs == nil {
+		l.otherJobs = []uint64{}
+		for _, j := range unsorted(nil, s.jobs.byGeneration) {
+			if !j.hasEnded() && !r.seesJob(j.rec.Team, j.rec.Generation) {
+				l.otherJobs = append(l.otherJobs, j.rec.Generation)
+			}
+		}
+		slices.Sort(l.otherJobs)
+	}
+	visited, _ := slices.BinarySearch(l.otherJobs, l.number)
+	return l.otherJobs[visited:]
+}
+
+// mergeAscending yields the numbers of two ascending sequences in ascending order.
+func mergeAscending(first iter.Seq[uint64], second []uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for n := range first {
+			for ; len(second) > 0 && second[0] < n; second = second[1:] {
+				if !yield(second[0]) {
+					return
+				}
+			}
+			if !yield(n) {
+				return
+			}
+		}
+		slices.Values(second)(yield)
+	}
 }
 
 // candidateWorlds yields the generations that section 1 has yet to visit.
@@ -395,7 +443,9 @@ func (s *State) listRetained(r Rights, l *JobList, next *retainedCursor, after u
 // listJob adds an array or a job of roles, if the request selects it and the caller sees it.
 func (s *State) listJob(r Rights, l *JobList, j *job) {
 	isSelected := l.selects(r, j.head()) && s.mayFilter(r, l.q.Labels, j.name(), j.rec.Generation)
-	if isSelected && r.seesJob(j.rec.Team, j.rec.Generation) {
+	switch {
+	case !isSelected:
+	case r.seesJob(j.rec.Team, j.rec.Generation):
 		v := s.viewSummaryOfJob(j)
 		l.add(v, s.QueuedWorld(v))
 		l.cost += summaryCost * (len(j.roles) + len(j.worlds()))
@@ -405,6 +455,10 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 		if j.awaitsOthers() { // the leader may add that it cannot run
 			l.bytes += maxQueueReason
 		}
+	case l.showsPool:
+		v := s.viewSummaryOfJob(j)
+		l.addRedacted(v, s.QueuedWorld(v))
+		l.cost += summaryCost * (len(j.roles) + len(j.worlds()))
 	}
 }
 
@@ -412,12 +466,17 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 // it.
 func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 	isSelected := l.selects(r, headOfWorld(rec)) && s.mayFilter(r, l.q.Labels, rec.World, rec.Generation)
-	if isSelected && isSubmitted(rec) && s.sees(r, rec) {
+	switch {
+	case !isSelected || !isSubmitted(rec):
+	case s.sees(r, rec):
 		v := s.viewSummaryOfWorld(rec, l)
 		l.add(v, s.QueuedWorld(v))
 		if rec.AwaitsImage {
 			l.bytes += maxPullBytes
 		}
+	case l.showsPool:
+		v := s.summarizeWorld(rec)
+		l.addRedacted(v, s.QueuedWorld(v))
 	}
 }
 
@@ -480,8 +539,12 @@ func (l *JobList) newBatchRecord() *musterv1.BatchRecord {
 // listPast adds a record of the history, if the request selects it and the caller sees it.
 func (s *State) listPast(r Rights, l *JobList, p *pastJob) {
 	isSelected := l.selects(r, p.jobHead) && s.mayFilter(r, l.q.Labels, p.name, p.generation)
-	if isSelected && s.seesPast(r, p) {
+	switch {
+	case !isSelected:
+	case s.seesPast(r, p):
 		l.add(p.summary(), 0)
+	case l.showsPool && s.keepsHistoryOf(p.jobHead):
+		l.addRedacted(p.summary(), 0)
 	}
 }
 
@@ -545,7 +608,7 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 	if isFinal(v.Status) || len(l.q.Generations) > 0 {
 		l.latest[v.Generation] = v
 	}
-	if l.q.Brief && !isFinal(v.Status) {
+	if l.q.Brief && !isFinal(v.Status) && !v.Redacted { // without labels, only Batch has the partition
 		v.Command, v.Reason, v.Account = "", "", nil
 		v.Batch = nil // It would double the labels of a long queue.
 		v.Bill = nil
@@ -558,6 +621,12 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 	if queued != 0 && !l.q.Brief {
 		l.bytes += maxQueueReason
 	}
+}
+
+// addRedacted is add for the job of another team.
+func (l *JobList) addRedacted(v *musterv1.JobSummary, queued uint64) {
+	l.cost += summaryCost
+	l.add(Redact(v), queued)
 }
 
 // boundSummaryBytes returns at least the encoded size of a summary. For a world that has never run

@@ -24,6 +24,9 @@ import (
 // The first three also lose their private labels (rules_access_private_labels.go), and the finding
 // of their trouble.
 //
+// The leader adds reasons and findings to the summaries of a listing, also to those of other teams.
+// So Conceal redacts those summaries again (view_visibility.go).
+//
 // Views share messages with the state. So Conceal changes only the views themselves, and replaces
 // a message in them by a changed copy. If the state has forgotten a world, Conceal hides its words
 // from all callers but administrators.
@@ -65,8 +68,11 @@ func (c concealer) visit(m protoreflect.Message) {
 			concealProc(v)
 		}
 	case *musterv1.ListJobsResponse: // this spares a long list the reflection below
-		for _, job := range v.Jobs {
-			if job.Private {
+		for i, job := range v.Jobs {
+			switch {
+			case job.Redacted:
+				v.Jobs[i] = Redact(job)
+			case job.Private:
 				c.visit(job.ProtoReflect())
 			}
 		}

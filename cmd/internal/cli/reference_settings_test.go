@@ -94,7 +94,8 @@ func rangeOf(t *testing.T, s fsm.Setting) string {
 		}
 		return "up to 8 comma-separated keys, or none"
 	case fsm.SettingChoice:
-		return fsm.DevicesBySlot + " or " + fsm.DevicesAll
+		one, another := fsm.ChoicesOfSetting(s.Name)
+		return one + " or " + another
 	case fsm.SettingCount:
 		tooLarge = math.MaxUint32
 	}

@@ -41,8 +41,9 @@ func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingC
 		return &musterv1.SettingChange{Name: name, List: strings.Join(Items(text), ",")}, nil
 	case fsm.SettingChoice:
 		text = Word(text)
-		if text != fsm.DevicesBySlot && text != fsm.DevicesAll {
-			return nil, fmt.Errorf("give %s or %s", fsm.DevicesBySlot, fsm.DevicesAll)
+		one, another := fsm.ChoicesOfSetting(name)
+		if text != one && text != another {
+			return nil, fmt.Errorf("give %s or %s", one, another)
 		}
 		return &musterv1.SettingChange{Name: name, List: text}, nil
 	case fsm.SettingList:

@@ -173,7 +173,8 @@ func hostOwners(h *musterv1.HostView) string {
 func HostWorlds(h *musterv1.HostView) string {
 	var worlds []string
 	for _, p := range h.GetPlaces() {
-		worlds = append(worlds, p.GetWorld()+"["+id.FormatRun(p.GetFirstRank(), p.GetFirstRank()+p.GetRanks())+"]")
+		name := JobName(p.GetWorld(), p.GetJobGeneration())
+		worlds = append(worlds, name+"["+id.FormatRun(p.GetFirstRank(), p.GetFirstRank()+p.GetRanks())+"]")
 	}
 	if len(worlds) == 0 {
 		for _, w := range h.GetSpec().GetWorlds() {

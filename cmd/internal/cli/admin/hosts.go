@@ -26,7 +26,7 @@ func NewHosts(c *base.Globals) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: args, Stale: stale, NameContains: contains})
+				answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: args, Stale: stale, NameContains: contains, WithPool: true})
 				if err != nil {
 					return err
 				}

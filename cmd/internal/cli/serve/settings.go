@@ -50,6 +50,8 @@ var settingUsage = map[string]string{
 	"upload-limit": "maximum total size of the files in one uploaded directory",
 	"upload-space": "disk space for all compressed uploads on each server; a team can use at most as much as remains free",
 
+	"visibility": "who can see the owner, size, state and times of a job: " +
+		"team (its own team) or pool (all users); other teams never see its name, command or output",
 	"default-partition": "partition for jobs of sbatch, salloc and srun that do not specify --partition, or none to run them on any host",
 }
 
