@@ -73,6 +73,7 @@
 //	plan.go           one pass, and the steps for each waiting world
 //	order.go          the order of the queue: priority, quota, age and usage
 //	result.go         the commands, the queue, and why each world waits
+//	result_room.go    the resource that a waiting world lacks
 //	result_shared.go  explanations that readers and similar worlds share
 //	advice.go         the flags with which a waiting world would start
 //	impossible.go     worlds that no host could ever run, and the flags that would fit

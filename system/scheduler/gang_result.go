@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 
@@ -17,7 +18,7 @@ import (
 //  2. The members need hosts or GPUs that are out of service, could never fit together, or the
 //     search for a division has given up.
 //  3. They would have too many places.
-//  4. The free room is too little at present.
+//  4. The free room is too little at present: for all members together, or for one of them.
 //
 // Any other reason is explained as for a single world.
 //
@@ -94,7 +95,36 @@ func (r *Result) whyNoRoom(w *world, why *reason) string {
 	case d.places() > maxGangPlaces:
 		return fmt.Sprintf("they would have %d groups of ranks: at most %d, so raise --procs-per-host", d.places(), maxGangPlaces)
 	}
-	return fmt.Sprintf("they need %s, and they do not all fit into the free capacity", sum) + printReservation(why)
+	fallback := fmt.Sprintf("they need %s; enough is free, but not on hosts that can take them all", sum)
+	return cmp.Or(r.pass.describeShortageOfGang(w.gang, need), fallback) + printReservation(why)
+}
+
+// describeShortageOfGang names what a gang lacks of the free room. It returns "" if the counts show
+// no shortage.
+func (p *pass) describeShortageOfGang(g *gang, need fsm.Room) string {
+	var censuses []*census
+	rooms := make([]fsm.Room, len(p.nodes)) // what each host has for any member
+	for _, members := range g.groups {
+		c := p.freeCensus(members[0])
+		c.multiply(len(members))
+		for _, s := range c.hosts {
+			rooms[s.index] = rooms[s.index].Max(s.room)
+		}
+		censuses = append(censuses, c)
+	}
+	var total fsm.Room
+	for _, room := range rooms {
+		total = total.Plus(room)
+	}
+	if len(lacking(total, need)) > 0 {
+		return printShares(total, need, false)
+	}
+	for _, c := range censuses {
+		if text := c.describe(); text != "" {
+			return fmt.Sprintf("for %s, %s", cmp.Or(c.w.Record.Replica.GetRole(), c.w.Record.World), text)
+		}
+	}
+	return ""
 }
 
 // fitsAlone reports whether a member would fit if all hosts were idle.

@@ -126,7 +126,7 @@ func TestReservation_HoldsNoRackThatIsTooSmall(t *testing.T) {
 		p.create("runs", 1, on("rack=1"), limit(d))
 		p.create("big", 4, same("rack"))
 		p.Run(reserveAfter)
-		p.waits("big", "enough is free, but not on hosts that can take its ranks together; reserved")
+		p.waits("big", "it needs hosts with the same value of rack; in the best such group, 3 of 4 slots are free; reserved")
 		p.create("small", 2)
 		p.has("small", "c:2")
 	}
@@ -244,7 +244,7 @@ func TestWhy_NamesWhatNoHostCanGive(t *testing.T) {
 		"no host in service meets its requirements; it would fit without --on rack=9":                          newRequest("label", 1, on("rack=9")),
 		"even if all hosts were idle, 4 of 5 slots would be free; it would fit with --procs 4":                 newRequest("slots", 5),
 		"even idle hosts could not take its ranks in the groups that it asks for; it would fit with --procs 1": newRequest("two", 2, perHost(1), distinct),
-		"room for 0 of 2 ranks is free":                                                                        newRequest("memory", 2, gibibytes(2)),
+		"2 GiB of 4 GiB of memory is free":                                                                     newRequest("memory", 2, gibibytes(2)),
 	} {
 		p.Create("", "", r.WorldSpec)
 		p.waits(r.World, why)

@@ -24,7 +24,7 @@ import (
 //
 //  1. The room is free, but a restraint keeps the world from it (restraint.go).
 //  2. Even idle hosts could not run the world (Result.whyNever).
-//  3. Too little is free, or the free room is on hosts that cannot take the world's places.
+//  3. Some resource is short, in the pool or on single hosts (result_room.go).
 //
 // No text names another world, since the reader may belong to another team. Only the reason of a
 // gang may name its members (gang_result.go).
@@ -144,12 +144,10 @@ type reason struct {
 	isReserved bool  // room is kept for the world
 	startsNs   int64 // with isReserved: when it starts at the latest; may be never
 
-	ranks         int       // with lacksRoom: how many ranks would fit in the free room
-	lacksSlotGPUs bool      // with lacksRoom: slots are free, but not their GPUs
-	awaitsMinRun  bool      // with lacksRoom: min-run still protects its victims
-	limit         fsm.Limit // with overLimit
-	need          fsm.Room  // with overLimit
-	victims       int       // with hasVictims
+	awaitsMinRun bool      // with lacksRoom: min-run still protects its victims
+	limit        fsm.Limit // with overLimit
+	need         fsm.Room  // with overLimit
+	victims      int       // with hasVictims
 
 	restraints restraints // with lacksRoom: not 0 if only these keep it from the free room
 
@@ -168,13 +166,7 @@ func (p *pass) lackOfRoom(q search) *reason {
 	if by := p.whyRestrained(q); by != 0 {
 		return &reason{kind: lacksRoom, restraints: by}
 	}
-	lacksGPU := func(c feasibleHost) bool { return q.w.eachOn(c.node).GPUs > 0 && c.free.GPUs < c.free.Slots }
-	return &reason{
-		kind:          lacksRoom,
-		ranks:         p.countRanks(q),
-		isNearDrains:  len(p.drains.deadlines) > 0,
-		lacksSlotGPUs: q.w.demand.SlotGPUs && slices.ContainsFunc(q.hosts, lacksGPU),
-	}
+	return &reason{kind: lacksRoom, isNearDrains: len(p.drains.deadlines) > 0}
 }
 
 // countRanks returns how many ranks fit in all hosts of a search together, whatever the sizes of
@@ -320,23 +312,25 @@ func (r *Result) whyLacksRoom(w *world, why *reason) string {
 	if text := r.whyNever(w); text != "" {
 		return text
 	}
-	text := printChoice(w)
+	c := r.takeCensus(w)
+	text := c.describe()
 	switch {
-	case len(w.required) > 0 && why.ranks >= w.ranks:
-		text += "the hosts that it names are busy, or too few others have room"
-	case w.isWhole:
-		text += "too few hosts are idle, and it needs whole hosts"
-	case w.hasAllMemory && why.ranks < w.ranks:
-		text += printRoom(w, why.ranks, "is free", "are free") + ", and it needs all memory of each host"
-	case why.ranks >= w.ranks:
-		text += "enough is free, but not on hosts that can take its ranks together"
-	default:
-		text += printRoom(w, why.ranks, "is free", "are free")
+	case len(w.required) > 0 && text == "":
+		text = "the hosts that it names are busy, or too few others have room"
+	case text == "":
+		text = "enough is free, but not on hosts that can take its ranks together"
 	}
-	if why.lacksSlotGPUs && !w.isWhole {
+	if c.lacksSlotGPUs && !w.isWhole {
 		text += "; other slots are free but not their GPUs, and --gpus 0 needs none"
 	}
-	return text + printReservation(why)
+	return printChoice(w) + text + printReservation(why)
+}
+
+// takeCensus compares the need of w with the room that the pass has left.
+func (r *Result) takeCensus(w *world) *census {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.pass.freeCensus(w)
 }
 
 // whyNever explains why even idle hosts could not run w. It returns "" if they could. For a world
@@ -384,7 +378,7 @@ func (p *pass) whyIdleHostsFail(w *world, v *verdict) string {
 	case ranks == 0:
 		return "no host has " + printEach(w.demand.Each)
 	case ranks < w.ranks:
-		return "even if all hosts were idle, " + printRoom(w, ranks, "would be free", "would be free")
+		return "even if all hosts were idle, " + cmp.Or(idleCensus(w, v.choice.all).describe(), "too few of its ranks would fit")
 	}
 	return "even idle hosts could not take its ranks in the groups that it asks for; see `muster explain " + w.Record.World + "`"
 }
@@ -403,25 +397,6 @@ func printReservation(why *reason) (text string) {
 		text += "; min-run still protects jobs that it may preempt"
 	}
 	return text
-}
-
-// printRoom compares the room for some ranks with the need of w, as in "2 of 4 GPUs are free". It
-// counts ranks if w asks for processors or memory, else GPUs if w asks for those, else slots.
-func printRoom(w *world, ranks int, singularVerb, pluralVerb string) string {
-	each := w.demand.Each
-	if each.MilliCPUs+each.Memory > 0 {
-		return fmt.Sprintf("room for %d of %s %s", ranks, plural(w.ranks, "rank"), singularVerb)
-	}
-	perRank, unit := 1, "slot"
-	if each.GPUs > 0 {
-		perRank, unit = int(each.GPUs), "GPU"
-	}
-	free, needed := ranks*perRank, w.ranks*perRank
-	verb := pluralVerb
-	if free == 1 || needed == 1 {
-		verb = singularVerb
-	}
-	return fmt.Sprintf("%d of %s %s", free, plural(needed, unit), verb)
 }
 
 // printEach describes the room of one rank.

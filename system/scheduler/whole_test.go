@@ -22,7 +22,7 @@ func TestWholeHosts_AreIdleAndStayClosedToOthers(t *testing.T) {
 	require.Equal(t, fsm.Room{Slots: 4, GPUs: 4}, p.World("alone").Held)
 
 	p.create("second", 1, gpus(1), whole)
-	p.waits("second", "too few hosts are idle, and it needs whole hosts")
+	p.waits("second", "it needs 1 whole host, and none is idle")
 	p.create("shares", 1, gpus(1)) // it differs only in whole hosts, and must get its own verdict
 	p.has("shares", "a:1")
 	p.create("wide", 3, gpus(0))

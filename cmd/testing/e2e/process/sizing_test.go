@@ -74,7 +74,7 @@ func TestSizing_MemoryZeroIsAllMemoryOfTheNode(t *testing.T) {
 	u.awaitText("all", "step\nstep")
 
 	u.sbatch("-J little --mem=1M -o little", "#!/bin/sh\ntest -e end && echo later")
-	u.shows("room for 0 of 1 rank is free", "queue")
+	u.shows("0 of 1 MiB of memory is free", "queue")
 	u.sh("sbatch --wait --wrap true") // it reserves no memory
 	u.write("end", "")
 	u.awaitText("little", "later")
