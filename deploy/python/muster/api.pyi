@@ -3099,6 +3099,53 @@ class MemberSettings(Message):
     orphan_ns: b.int
     def __init__(_self, *, orphan_ns: b.int | None = ...) -> None: ...
 
+class TimelineRequest(Message):
+    span_ns: b.int
+    def __init__(_self, *, span_ns: b.int | None = ...) -> None: ...
+
+class Timeline(Message):
+    class Row(Message):
+        Kind: _Enum
+        KIND_UNSPECIFIED: b.int
+        KIND_TEAM: b.int
+        KIND_OTHERS: b.int
+        KIND_OWN_JOB: b.int
+        KIND_DRAINS: b.int
+        kind: b.int
+        name: b.str
+        size: b.int
+        counts_slots: b.bool
+        is_closed: b.bool
+        drain_unix_ms: b.int
+        bars: t.MutableSequence[TimelineBar]
+        def __init__(_self, *, kind: b.int | None = ..., name: b.str | None = ..., size: b.int | None = ..., counts_slots: b.bool | None = ..., is_closed: b.bool | None = ..., drain_unix_ms: b.int | None = ..., bars: t.Iterable[TimelineBar] | None = ...) -> None: ...
+    from_unix_ms: b.int
+    span_ns: b.int
+    columns: b.int
+    rows: t.MutableSequence[Timeline.Row]
+    cut: b.bool
+    def __init__(_self, *, from_unix_ms: b.int | None = ..., span_ns: b.int | None = ..., columns: b.int | None = ..., rows: t.Iterable[Timeline.Row] | None = ..., cut: b.bool | None = ...) -> None: ...
+
+class TimelineBar(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_EXPECTED: b.int
+    KIND_DRAIN: b.int
+    kind: b.int
+    left: b.int
+    width: b.int
+    bottom: b.int
+    height: b.int
+    job: b.str
+    generation: b.int
+    is_job: b.bool
+    owner: b.str
+    is_own: b.bool
+    start_unix_ms: b.int
+    end_unix_ms: b.int
+    redacted: b.bool
+    def __init__(_self, *, kind: b.int | None = ..., left: b.int | None = ..., width: b.int | None = ..., bottom: b.int | None = ..., height: b.int | None = ..., job: b.str | None = ..., generation: b.int | None = ..., is_job: b.bool | None = ..., owner: b.str | None = ..., is_own: b.bool | None = ..., start_unix_ms: b.int | None = ..., end_unix_ms: b.int | None = ..., redacted: b.bool | None = ...) -> None: ...
+
 class TeamLimits(Message):
     gpus: b.int
     max_gpus: b.int
@@ -3218,8 +3265,11 @@ class QueueRequest(Request[QueueResponse]):
     page_token: b.str
     worlds: t.MutableSequence[b.str]
     forecast: b.bool
+    overview: b.bool
+    fold_arrays: b.bool
+    timeline: TimelineRequest
     with_pool: b.bool
-    def __init__(_self, *, page_size: b.int | None = ..., page_token: b.str | None = ..., worlds: t.Iterable[b.str] | None = ..., forecast: b.bool | None = ..., with_pool: b.bool | None = ...) -> None: ...
+    def __init__(_self, *, page_size: b.int | None = ..., page_token: b.str | None = ..., worlds: t.Iterable[b.str] | None = ..., forecast: b.bool | None = ..., overview: b.bool | None = ..., fold_arrays: b.bool | None = ..., timeline: TimelineRequest | None = ..., with_pool: b.bool | None = ...) -> None: ...
 
 class QueueResponse(Message):
     worlds: t.MutableSequence[QueuedWorld]
@@ -3228,7 +3278,23 @@ class QueueResponse(Message):
     fair: b.bool
     now_unix_ms: b.int
     forecast_status: ForecastStatus
-    def __init__(_self, *, worlds: t.Iterable[QueuedWorld] | None = ..., next_page_token: b.str | None = ..., total: b.int | None = ..., fair: b.bool | None = ..., now_unix_ms: b.int | None = ..., forecast_status: ForecastStatus | None = ...) -> None: ...
+    holders: GPUHolders
+    deferred: t.MutableSequence[QueuedWorld]
+    total_deferred: b.int
+    total_folded: b.int
+    timeline: Timeline
+    def __init__(_self, *, worlds: t.Iterable[QueuedWorld] | None = ..., next_page_token: b.str | None = ..., total: b.int | None = ..., fair: b.bool | None = ..., now_unix_ms: b.int | None = ..., forecast_status: ForecastStatus | None = ..., holders: GPUHolders | None = ..., deferred: t.Iterable[QueuedWorld] | None = ..., total_deferred: b.int | None = ..., total_folded: b.int | None = ..., timeline: Timeline | None = ...) -> None: ...
+
+class GPUHolders(Message):
+    class Holder(Message):
+        owner: b.str
+        gpus: b.int
+        def __init__(_self, *, owner: b.str | None = ..., gpus: b.int | None = ...) -> None: ...
+    gpus: b.int
+    used_gpus: b.int
+    holders: t.MutableSequence[GPUHolders.Holder]
+    others_gpus: b.int
+    def __init__(_self, *, gpus: b.int | None = ..., used_gpus: b.int | None = ..., holders: t.Iterable[GPUHolders.Holder] | None = ..., others_gpus: b.int | None = ...) -> None: ...
 
 class QueuedWorld(Message):
     position: b.int
@@ -3244,10 +3310,14 @@ class QueuedWorld(Message):
     starts_by_unix_ms: b.int
     why: b.str
     forecast: Forecast
+    array: b.str
+    waiting_tasks: b.int
+    job_generation: b.int
+    is_job: b.bool
     redacted: b.bool
     obstacle: b.int
     shortage: b.int
-    def __init__(_self, *, position: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., priority: b.int | None = ..., slots: b.int | None = ..., gpus: b.int | None = ..., waited_ns: b.int | None = ..., reserved: b.bool | None = ..., starts_by_unix_ms: b.int | None = ..., why: b.str | None = ..., forecast: Forecast | None = ..., redacted: b.bool | None = ..., obstacle: b.int | None = ..., shortage: b.int | None = ...) -> None: ...
+    def __init__(_self, *, position: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., priority: b.int | None = ..., slots: b.int | None = ..., gpus: b.int | None = ..., waited_ns: b.int | None = ..., reserved: b.bool | None = ..., starts_by_unix_ms: b.int | None = ..., why: b.str | None = ..., forecast: Forecast | None = ..., array: b.str | None = ..., waiting_tasks: b.int | None = ..., job_generation: b.int | None = ..., is_job: b.bool | None = ..., redacted: b.bool | None = ..., obstacle: b.int | None = ..., shortage: b.int | None = ...) -> None: ...
 
 class Usage(Message):
     day: b.int

@@ -71,7 +71,7 @@ func (x Postpone_Hosts) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Postpone_Hosts.Descriptor instead.
 func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{25, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // TeamLimits is what the worlds of a team may hold together. Worlds that only run on hosts reserved
@@ -1216,6 +1216,12 @@ type QueueRequest struct {
 	Worlds []string `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
 	// Also ask for QueuedWorld.forecast. The leader computes forecasts only on request.
 	Forecast bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// Also ask for QueueResponse.holders and .deferred, and for the fields that describe arrays.
+	Overview bool `protobuf:"varint,731,opt,name=overview,proto3" json:"overview,omitempty"`
+	// With `overview`: list only the first waiting task of each array, which stands for all.
+	FoldArrays bool `protobuf:"varint,732,opt,name=fold_arrays,json=foldArrays,proto3" json:"fold_arrays,omitempty"`
+	// Present: also ask for QueueResponse.timeline.
+	Timeline *TimelineRequest `protobuf:"bytes,733,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	// As ListJobsRequest.with_pool. Such worlds match no name in `worlds`.
 	WithPool      bool `protobuf:"varint,740,opt,name=with_pool,json=withPool,proto3" json:"with_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1280,6 +1286,27 @@ func (x *QueueRequest) GetForecast() bool {
 	return false
 }
 
+func (x *QueueRequest) GetOverview() bool {
+	if x != nil {
+		return x.Overview
+	}
+	return false
+}
+
+func (x *QueueRequest) GetFoldArrays() bool {
+	if x != nil {
+		return x.FoldArrays
+	}
+	return false
+}
+
+func (x *QueueRequest) GetTimeline() *TimelineRequest {
+	if x != nil {
+		return x.Timeline
+	}
+	return nil
+}
+
 func (x *QueueRequest) GetWithPool() bool {
 	if x != nil {
 		return x.WithPool
@@ -1302,8 +1329,21 @@ type QueueResponse struct {
 	NowUnixMs int64 `protobuf:"varint,5,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
 	// With QueueRequest.forecast.
 	ForecastStatus *ForecastStatus `protobuf:"bytes,720,opt,name=forecast_status,json=forecastStatus,proto3" json:"forecast_status,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// With QueueRequest.overview, on the first page.
+	Holders *GPUHolders `protobuf:"bytes,731,opt,name=holders,proto3" json:"holders,omitempty"`
+	// With QueueRequest.overview, on the first page: the jobs that wait outside the queue because of
+	// a hold, a begin time or the limit of their array. They have no position. The tasks of an array
+	// that wait for the same reason share a row, unless the request names them. At most 1,000, or
+	// page_size. Here, QueueRequest.worlds may also name jobs.
+	Deferred []*QueuedWorld `protobuf:"bytes,732,rep,name=deferred,proto3" json:"deferred,omitempty"`
+	// Number of all such rows that the caller may see.
+	TotalDeferred uint32 `protobuf:"varint,733,opt,name=total_deferred,json=totalDeferred,proto3" json:"total_deferred,omitempty"`
+	// With QueueRequest.overview: as `total`, but each array counts once.
+	TotalFolded uint32 `protobuf:"varint,734,opt,name=total_folded,json=totalFolded,proto3" json:"total_folded,omitempty"`
+	// With QueueRequest.timeline, on the first page; absent until the first forecast has finished.
+	Timeline      *Timeline `protobuf:"bytes,735,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueResponse) Reset() {
@@ -1378,6 +1418,114 @@ func (x *QueueResponse) GetForecastStatus() *ForecastStatus {
 	return nil
 }
 
+func (x *QueueResponse) GetHolders() *GPUHolders {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+func (x *QueueResponse) GetDeferred() []*QueuedWorld {
+	if x != nil {
+		return x.Deferred
+	}
+	return nil
+}
+
+func (x *QueueResponse) GetTotalDeferred() uint32 {
+	if x != nil {
+		return x.TotalDeferred
+	}
+	return 0
+}
+
+func (x *QueueResponse) GetTotalFolded() uint32 {
+	if x != nil {
+		return x.TotalFolded
+	}
+	return 0
+}
+
+func (x *QueueResponse) GetTimeline() *Timeline {
+	if x != nil {
+		return x.Timeline
+	}
+	return nil
+}
+
+// GPUHolders says who has the GPUs of the pool.
+type GPUHolders struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// GPUs of the pool, as in the status of the cluster.
+	Gpus uint32 `protobuf:"varint,1,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	// Those in use.
+	UsedGpus uint32 `protobuf:"varint,2,opt,name=used_gpus,json=usedGpus,proto3" json:"used_gpus,omitempty"`
+	// The largest first; at most 100.
+	Holders []*GPUHolders_Holder `protobuf:"bytes,3,rep,name=holders,proto3" json:"holders,omitempty"`
+	// The GPUs of all further owners, and of the jobs that the caller may not see.
+	OthersGpus    uint32 `protobuf:"varint,4,opt,name=others_gpus,json=othersGpus,proto3" json:"others_gpus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPUHolders) Reset() {
+	*x = GPUHolders{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPUHolders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPUHolders) ProtoMessage() {}
+
+func (x *GPUHolders) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPUHolders.ProtoReflect.Descriptor instead.
+func (*GPUHolders) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *GPUHolders) GetGpus() uint32 {
+	if x != nil {
+		return x.Gpus
+	}
+	return 0
+}
+
+func (x *GPUHolders) GetUsedGpus() uint32 {
+	if x != nil {
+		return x.UsedGpus
+	}
+	return 0
+}
+
+func (x *GPUHolders) GetHolders() []*GPUHolders_Holder {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+func (x *GPUHolders) GetOthersGpus() uint32 {
+	if x != nil {
+		return x.OthersGpus
+	}
+	return 0
+}
+
 // QueuedWorld is a world that waits for hosts.
 type QueuedWorld struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1408,9 +1556,19 @@ type QueuedWorld struct {
 	Why string `protobuf:"bytes,12,opt,name=why,proto3" json:"why,omitempty"`
 	// With QueueRequest.forecast: when it will probably start; absent if that is unknown.
 	Forecast *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	// With QueueRequest.overview: the name of the array, if the row is one of its tasks.
+	Array string `protobuf:"bytes,731,opt,name=array,proto3" json:"array,omitempty"`
+	// With QueueRequest.overview, in the first row of an array in each list: the number of tasks that
+	// the row stands for, including those that have no world yet.
+	WaitingTasks uint32 `protobuf:"varint,732,opt,name=waiting_tasks,json=waitingTasks,proto3" json:"waiting_tasks,omitempty"`
+	// The generation of its array or job of roles; 0 for a world of its own. With
+	// QueueRequest.overview.
+	JobGeneration uint64 `protobuf:"varint,733,opt,name=job_generation,json=jobGeneration,proto3" json:"job_generation,omitempty"`
+	// In QueueResponse.deferred: `world` and `generation` are those of a job that has no such world.
+	IsJob bool `protobuf:"varint,734,opt,name=is_job,json=isJob,proto3" json:"is_job,omitempty"`
 	// As JobSummary.redacted. `why` then names only the kind of reason.
 	Redacted bool `protobuf:"varint,740,opt,name=redacted,proto3" json:"redacted,omitempty"`
-	// Only with `redacted`: as JobSummary.obstacle.
+	// Only with `redacted` or in QueueResponse.deferred: as JobSummary.obstacle.
 	Obstacle JobSummary_Obstacle `protobuf:"varint,741,opt,name=obstacle,proto3,enum=muster.v1.JobSummary_Obstacle" json:"obstacle,omitempty"`
 	// Only with `redacted`: as JobSummary.shortage.
 	Shortage      JobSummary_Shortage `protobuf:"varint,742,opt,name=shortage,proto3,enum=muster.v1.JobSummary_Shortage" json:"shortage,omitempty"`
@@ -1420,7 +1578,7 @@ type QueuedWorld struct {
 
 func (x *QueuedWorld) Reset() {
 	*x = QueuedWorld{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1432,7 +1590,7 @@ func (x *QueuedWorld) String() string {
 func (*QueuedWorld) ProtoMessage() {}
 
 func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1445,7 +1603,7 @@ func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedWorld.ProtoReflect.Descriptor instead.
 func (*QueuedWorld) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *QueuedWorld) GetPosition() uint32 {
@@ -1539,6 +1697,34 @@ func (x *QueuedWorld) GetForecast() *Forecast {
 	return nil
 }
 
+func (x *QueuedWorld) GetArray() string {
+	if x != nil {
+		return x.Array
+	}
+	return ""
+}
+
+func (x *QueuedWorld) GetWaitingTasks() uint32 {
+	if x != nil {
+		return x.WaitingTasks
+	}
+	return 0
+}
+
+func (x *QueuedWorld) GetJobGeneration() uint64 {
+	if x != nil {
+		return x.JobGeneration
+	}
+	return 0
+}
+
+func (x *QueuedWorld) GetIsJob() bool {
+	if x != nil {
+		return x.IsJob
+	}
+	return false
+}
+
 func (x *QueuedWorld) GetRedacted() bool {
 	if x != nil {
 		return x.Redacted
@@ -1594,7 +1780,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1606,7 +1792,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1619,7 +1805,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Usage) GetDay() uint32 {
@@ -1721,7 +1907,7 @@ type GPUFindings struct {
 
 func (x *GPUFindings) Reset() {
 	*x = GPUFindings{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1919,7 @@ func (x *GPUFindings) String() string {
 func (*GPUFindings) ProtoMessage() {}
 
 func (x *GPUFindings) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +1932,7 @@ func (x *GPUFindings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUFindings.ProtoReflect.Descriptor instead.
 func (*GPUFindings) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GPUFindings) GetNumber() uint64 {
@@ -1787,7 +1973,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1799,7 +1985,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1812,7 +1998,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UsageRequest) GetSinceUnixMs() int64 {
@@ -1862,7 +2048,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1874,7 +2060,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1887,7 +2073,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UsageResponse) GetTotals() []*Usage {
@@ -1953,7 +2139,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1965,7 +2151,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1978,7 +2164,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Place) GetGeneration() uint64 {
@@ -2042,7 +2228,7 @@ type PlaceGang struct {
 
 func (x *PlaceGang) Reset() {
 	*x = PlaceGang{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2054,7 +2240,7 @@ func (x *PlaceGang) String() string {
 func (*PlaceGang) ProtoMessage() {}
 
 func (x *PlaceGang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2067,7 +2253,7 @@ func (x *PlaceGang) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceGang.ProtoReflect.Descriptor instead.
 func (*PlaceGang) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PlaceGang) GetPlaces() []*Place {
@@ -2098,7 +2284,7 @@ type Preempt struct {
 
 func (x *Preempt) Reset() {
 	*x = Preempt{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2296,7 @@ func (x *Preempt) String() string {
 func (*Preempt) ProtoMessage() {}
 
 func (x *Preempt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2309,7 @@ func (x *Preempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preempt.ProtoReflect.Descriptor instead.
 func (*Preempt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Preempt) GetPlace() *Place {
@@ -2178,7 +2364,7 @@ type Grow struct {
 
 func (x *Grow) Reset() {
 	*x = Grow{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2376,7 @@ func (x *Grow) String() string {
 func (*Grow) ProtoMessage() {}
 
 func (x *Grow) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[24]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2389,7 @@ func (x *Grow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grow.ProtoReflect.Descriptor instead.
 func (*Grow) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Grow) GetGeneration() uint64 {
@@ -2268,7 +2454,7 @@ type Postpone struct {
 
 func (x *Postpone) Reset() {
 	*x = Postpone{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2466,7 @@ func (x *Postpone) String() string {
 func (*Postpone) ProtoMessage() {}
 
 func (x *Postpone) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[25]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2479,7 @@ func (x *Postpone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Postpone.ProtoReflect.Descriptor instead.
 func (*Postpone) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Postpone) GetGeneration() uint64 {
@@ -2348,7 +2534,7 @@ type SetTeamRequest_Allow struct {
 
 func (x *SetTeamRequest_Allow) Reset() {
 	*x = SetTeamRequest_Allow{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[26]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2546,7 @@ func (x *SetTeamRequest_Allow) String() string {
 func (*SetTeamRequest_Allow) ProtoMessage() {}
 
 func (x *SetTeamRequest_Allow) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[26]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2599,7 @@ type DeferRequest_Release struct {
 
 func (x *DeferRequest_Release) Reset() {
 	*x = DeferRequest_Release{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[27]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2425,7 +2611,7 @@ func (x *DeferRequest_Release) String() string {
 func (*DeferRequest_Release) ProtoMessage() {}
 
 func (x *DeferRequest_Release) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[27]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2450,7 +2636,7 @@ type DeferRequest_DropDependencies struct {
 
 func (x *DeferRequest_DropDependencies) Reset() {
 	*x = DeferRequest_DropDependencies{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[28]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2648,7 @@ func (x *DeferRequest_DropDependencies) String() string {
 func (*DeferRequest_DropDependencies) ProtoMessage() {}
 
 func (x *DeferRequest_DropDependencies) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[28]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,6 +2664,61 @@ func (*DeferRequest_DropDependencies) Descriptor() ([]byte, []int) {
 	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12, 1}
 }
 
+// Holder is an owner whose jobs have GPUs.
+type GPUHolders_Holder struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As WorldView.owner.
+	Owner string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	// The GPUs of those jobs that the caller may see.
+	Gpus          uint32 `protobuf:"varint,2,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPUHolders_Holder) Reset() {
+	*x = GPUHolders_Holder{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPUHolders_Holder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPUHolders_Holder) ProtoMessage() {}
+
+func (x *GPUHolders_Holder) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPUHolders_Holder.ProtoReflect.Descriptor instead.
+func (*GPUHolders_Holder) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16, 0}
+}
+
+func (x *GPUHolders_Holder) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *GPUHolders_Holder) GetGpus() uint32 {
+	if x != nil {
+		return x.Gpus
+	}
+	return 0
+}
+
 // Idle is a world whose GPUs are all idle. A replica stands for its whole job.
 type GPUFindings_Idle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2491,7 +2732,7 @@ type GPUFindings_Idle struct {
 
 func (x *GPUFindings_Idle) Reset() {
 	*x = GPUFindings_Idle{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[29]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2503,7 +2744,7 @@ func (x *GPUFindings_Idle) String() string {
 func (*GPUFindings_Idle) ProtoMessage() {}
 
 func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[29]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2516,7 +2757,7 @@ func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUFindings_Idle.ProtoReflect.Descriptor instead.
 func (*GPUFindings_Idle) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19, 0}
 }
 
 func (x *GPUFindings_Idle) GetGeneration() uint64 {
@@ -2537,7 +2778,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xc9\x05\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/system.proto\x1a\x18muster/v1/timeline.proto\x1a\x15muster/v1/world.proto\"\xc9\x05\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -2641,21 +2882,40 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\rR\x04kept\x12\x16\n" +
-	"\x06number\x18\x04 \x01(\x04R\x06number\"\x9d\x01\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\"\x95\x02\n" +
 	"\fQueueRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x16\n" +
 	"\x06worlds\x18\x03 \x03(\tR\x06worlds\x12\x1b\n" +
-	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\x12\x1c\n" +
-	"\twith_pool\x18\xe4\x05 \x01(\bR\bwithPool\"\xf6\x01\n" +
+	"\bforecast\x18\xd0\x05 \x01(\bR\bforecast\x12\x1b\n" +
+	"\boverview\x18\xdb\x05 \x01(\bR\boverview\x12 \n" +
+	"\vfold_arrays\x18\xdc\x05 \x01(\bR\n" +
+	"foldArrays\x127\n" +
+	"\btimeline\x18\xdd\x05 \x01(\v2\x1a.muster.v1.TimelineRequestR\btimeline\x12\x1c\n" +
+	"\twith_pool\x18\xe4\x05 \x01(\bR\bwithPool\"\xdb\x03\n" +
 	"\rQueueResponse\x12.\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x16.muster.v1.QueuedWorldR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\rR\x05total\x12\x12\n" +
 	"\x04fair\x18\x04 \x01(\bR\x04fair\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x05 \x01(\x03R\tnowUnixMs\x12C\n" +
-	"\x0fforecast_status\x18\xd0\x05 \x01(\v2\x19.muster.v1.ForecastStatusR\x0eforecastStatus\"\x8e\x04\n" +
+	"\x0fforecast_status\x18\xd0\x05 \x01(\v2\x19.muster.v1.ForecastStatusR\x0eforecastStatus\x120\n" +
+	"\aholders\x18\xdb\x05 \x01(\v2\x15.muster.v1.GPUHoldersR\aholders\x123\n" +
+	"\bdeferred\x18\xdc\x05 \x03(\v2\x16.muster.v1.QueuedWorldR\bdeferred\x12&\n" +
+	"\x0etotal_deferred\x18\xdd\x05 \x01(\rR\rtotalDeferred\x12\"\n" +
+	"\ftotal_folded\x18\xde\x05 \x01(\rR\vtotalFolded\x120\n" +
+	"\btimeline\x18\xdf\x05 \x01(\v2\x13.muster.v1.TimelineR\btimeline\"\xca\x01\n" +
+	"\n" +
+	"GPUHolders\x12\x12\n" +
+	"\x04gpus\x18\x01 \x01(\rR\x04gpus\x12\x1b\n" +
+	"\tused_gpus\x18\x02 \x01(\rR\busedGpus\x126\n" +
+	"\aholders\x18\x03 \x03(\v2\x1c.muster.v1.GPUHolders.HolderR\aholders\x12\x1f\n" +
+	"\vothers_gpus\x18\x04 \x01(\rR\n" +
+	"othersGpus\x1a2\n" +
+	"\x06Holder\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x12\n" +
+	"\x04gpus\x18\x02 \x01(\rR\x04gpus\"\x8b\x05\n" +
 	"\vQueuedWorld\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x1e\n" +
@@ -2672,7 +2932,11 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	" \x01(\bR\breserved\x12)\n" +
 	"\x11starts_by_unix_ms\x18\v \x01(\x03R\x0estartsByUnixMs\x12\x10\n" +
 	"\x03why\x18\f \x01(\tR\x03why\x120\n" +
-	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x12\x1b\n" +
+	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x12\x15\n" +
+	"\x05array\x18\xdb\x05 \x01(\tR\x05array\x12$\n" +
+	"\rwaiting_tasks\x18\xdc\x05 \x01(\rR\fwaitingTasks\x12&\n" +
+	"\x0ejob_generation\x18\xdd\x05 \x01(\x04R\rjobGeneration\x12\x16\n" +
+	"\x06is_job\x18\xde\x05 \x01(\bR\x05isJob\x12\x1b\n" +
 	"\bredacted\x18\xe4\x05 \x01(\bR\bredacted\x12;\n" +
 	"\bobstacle\x18\xe5\x05 \x01(\x0e2\x1e.muster.v1.JobSummary.ObstacleR\bobstacle\x12;\n" +
 	"\bshortage\x18\xe6\x05 \x01(\x0e2\x1e.muster.v1.JobSummary.ShortageR\bshortage\"\xf4\x02\n" +
@@ -2765,7 +3029,7 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_muster_v1_scheduler_proto_goTypes = []any{
 	(Postpone_Hosts)(0),                   // 0: muster.v1.Postpone.Hosts
 	(*TeamLimits)(nil),                    // 1: muster.v1.TeamLimits
@@ -2784,65 +3048,74 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*DeferResponse)(nil),                 // 14: muster.v1.DeferResponse
 	(*QueueRequest)(nil),                  // 15: muster.v1.QueueRequest
 	(*QueueResponse)(nil),                 // 16: muster.v1.QueueResponse
-	(*QueuedWorld)(nil),                   // 17: muster.v1.QueuedWorld
-	(*Usage)(nil),                         // 18: muster.v1.Usage
-	(*GPUFindings)(nil),                   // 19: muster.v1.GPUFindings
-	(*UsageRequest)(nil),                  // 20: muster.v1.UsageRequest
-	(*UsageResponse)(nil),                 // 21: muster.v1.UsageResponse
-	(*Place)(nil),                         // 22: muster.v1.Place
-	(*PlaceGang)(nil),                     // 23: muster.v1.PlaceGang
-	(*Preempt)(nil),                       // 24: muster.v1.Preempt
-	(*Grow)(nil),                          // 25: muster.v1.Grow
-	(*Postpone)(nil),                      // 26: muster.v1.Postpone
-	(*SetTeamRequest_Allow)(nil),          // 27: muster.v1.SetTeamRequest.Allow
-	(*DeferRequest_Release)(nil),          // 28: muster.v1.DeferRequest.Release
-	(*DeferRequest_DropDependencies)(nil), // 29: muster.v1.DeferRequest.DropDependencies
-	(*GPUFindings_Idle)(nil),              // 30: muster.v1.GPUFindings.Idle
-	(*RequestMeta)(nil),                   // 31: muster.v1.RequestMeta
-	(*Staleness)(nil),                     // 32: muster.v1.Staleness
-	(*Hold)(nil),                          // 33: muster.v1.Hold
-	(*ForecastStatus)(nil),                // 34: muster.v1.ForecastStatus
-	(*Forecast)(nil),                      // 35: muster.v1.Forecast
-	(JobSummary_Obstacle)(0),              // 36: muster.v1.JobSummary.Obstacle
-	(JobSummary_Shortage)(0),              // 37: muster.v1.JobSummary.Shortage
-	(*TimeAccount)(nil),                   // 38: muster.v1.TimeAccount
+	(*GPUHolders)(nil),                    // 17: muster.v1.GPUHolders
+	(*QueuedWorld)(nil),                   // 18: muster.v1.QueuedWorld
+	(*Usage)(nil),                         // 19: muster.v1.Usage
+	(*GPUFindings)(nil),                   // 20: muster.v1.GPUFindings
+	(*UsageRequest)(nil),                  // 21: muster.v1.UsageRequest
+	(*UsageResponse)(nil),                 // 22: muster.v1.UsageResponse
+	(*Place)(nil),                         // 23: muster.v1.Place
+	(*PlaceGang)(nil),                     // 24: muster.v1.PlaceGang
+	(*Preempt)(nil),                       // 25: muster.v1.Preempt
+	(*Grow)(nil),                          // 26: muster.v1.Grow
+	(*Postpone)(nil),                      // 27: muster.v1.Postpone
+	(*SetTeamRequest_Allow)(nil),          // 28: muster.v1.SetTeamRequest.Allow
+	(*DeferRequest_Release)(nil),          // 29: muster.v1.DeferRequest.Release
+	(*DeferRequest_DropDependencies)(nil), // 30: muster.v1.DeferRequest.DropDependencies
+	(*GPUHolders_Holder)(nil),             // 31: muster.v1.GPUHolders.Holder
+	(*GPUFindings_Idle)(nil),              // 32: muster.v1.GPUFindings.Idle
+	(*RequestMeta)(nil),                   // 33: muster.v1.RequestMeta
+	(*Staleness)(nil),                     // 34: muster.v1.Staleness
+	(*Hold)(nil),                          // 35: muster.v1.Hold
+	(*TimelineRequest)(nil),               // 36: muster.v1.TimelineRequest
+	(*ForecastStatus)(nil),                // 37: muster.v1.ForecastStatus
+	(*Timeline)(nil),                      // 38: muster.v1.Timeline
+	(*Forecast)(nil),                      // 39: muster.v1.Forecast
+	(JobSummary_Obstacle)(0),              // 40: muster.v1.JobSummary.Obstacle
+	(JobSummary_Shortage)(0),              // 41: muster.v1.JobSummary.Shortage
+	(*TimeAccount)(nil),                   // 42: muster.v1.TimeAccount
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.TeamLimits.allowances:type_name -> muster.v1.UserAllowance
 	1,  // 1: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	31, // 2: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	33, // 2: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 3: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
-	27, // 4: muster.v1.SetTeamRequest.allow:type_name -> muster.v1.SetTeamRequest.Allow
+	28, // 4: muster.v1.SetTeamRequest.allow:type_name -> muster.v1.SetTeamRequest.Allow
 	8,  // 5: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
 	8,  // 6: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	32, // 7: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	34, // 7: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 8: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	31, // 9: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
-	31, // 10: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
-	31, // 11: muster.v1.DeferRequest.meta:type_name -> muster.v1.RequestMeta
-	33, // 12: muster.v1.DeferRequest.hold:type_name -> muster.v1.Hold
-	28, // 13: muster.v1.DeferRequest.release:type_name -> muster.v1.DeferRequest.Release
-	29, // 14: muster.v1.DeferRequest.drop_dependencies:type_name -> muster.v1.DeferRequest.DropDependencies
-	17, // 15: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	34, // 16: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
-	35, // 17: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
-	36, // 18: muster.v1.QueuedWorld.obstacle:type_name -> muster.v1.JobSummary.Obstacle
-	37, // 19: muster.v1.QueuedWorld.shortage:type_name -> muster.v1.JobSummary.Shortage
-	38, // 20: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
-	30, // 21: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
-	18, // 22: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
-	18, // 23: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	18, // 24: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	32, // 25: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	22, // 26: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	22, // 27: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	22, // 28: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 29: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	33, // 9: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	33, // 10: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
+	33, // 11: muster.v1.DeferRequest.meta:type_name -> muster.v1.RequestMeta
+	35, // 12: muster.v1.DeferRequest.hold:type_name -> muster.v1.Hold
+	29, // 13: muster.v1.DeferRequest.release:type_name -> muster.v1.DeferRequest.Release
+	30, // 14: muster.v1.DeferRequest.drop_dependencies:type_name -> muster.v1.DeferRequest.DropDependencies
+	36, // 15: muster.v1.QueueRequest.timeline:type_name -> muster.v1.TimelineRequest
+	18, // 16: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
+	37, // 17: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
+	17, // 18: muster.v1.QueueResponse.holders:type_name -> muster.v1.GPUHolders
+	18, // 19: muster.v1.QueueResponse.deferred:type_name -> muster.v1.QueuedWorld
+	38, // 20: muster.v1.QueueResponse.timeline:type_name -> muster.v1.Timeline
+	31, // 21: muster.v1.GPUHolders.holders:type_name -> muster.v1.GPUHolders.Holder
+	39, // 22: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
+	40, // 23: muster.v1.QueuedWorld.obstacle:type_name -> muster.v1.JobSummary.Obstacle
+	41, // 24: muster.v1.QueuedWorld.shortage:type_name -> muster.v1.JobSummary.Shortage
+	42, // 25: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
+	32, // 26: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
+	19, // 27: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
+	19, // 28: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	19, // 29: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	34, // 30: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	23, // 31: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	23, // 32: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	23, // 33: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 34: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -2854,6 +3127,7 @@ func file_muster_v1_scheduler_proto_init() {
 	file_muster_v1_forecast_proto_init()
 	file_muster_v1_job_summary_proto_init()
 	file_muster_v1_system_proto_init()
+	file_muster_v1_timeline_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_scheduler_proto_msgTypes[0].OneofWrappers = []any{}
 	file_muster_v1_scheduler_proto_msgTypes[1].OneofWrappers = []any{}
@@ -2863,15 +3137,15 @@ func file_muster_v1_scheduler_proto_init() {
 		(*DeferRequest_BeginUnixMs)(nil),
 		(*DeferRequest_DropDependencies_)(nil),
 	}
-	file_muster_v1_scheduler_proto_msgTypes[24].OneofWrappers = []any{}
-	file_muster_v1_scheduler_proto_msgTypes[26].OneofWrappers = []any{}
+	file_muster_v1_scheduler_proto_msgTypes[25].OneofWrappers = []any{}
+	file_muster_v1_scheduler_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
