@@ -179,6 +179,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	// Jobs.
 	case *musterv1.SubmitJobRequest:
 		return s.permitSubmitJob(r, q)
+	case *musterv1.ForecastJobRequest: // the forecast checks the submission in it
+		return r.permitIf(r.MayCreateWorlds(), "forecast a new job", roleUser)
 	case *musterv1.ChangeJobRequest:
 		return s.permitChangeJob(r, q)
 	case *musterv1.AttendRequest: // a lease concerns only the jobs and commands of its owner

@@ -40,9 +40,9 @@ func versionedStream(
 	return open(withVersion(ctx), desc, conn, method, options...)
 }
 
-// dropUnasked removes Ulimits, JobRestart and ImageLogins unless some rules know them, and reports
-// whether it has changed the request. Users need not ask for them, so they must not cause a
-// refusal.
+// dropUnasked removes Ulimits, JobRestart, ImageLogins and the wish for forecasts unless some rules
+// know them, and reports whether it has changed the request. Users need not ask for them, so they
+// must not cause a refusal.
 func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 	since, _ := version.Needed(&musterv1.WorldSpec{Ulimits: &musterv1.Ulimits{}})
 	drop := func(spec *musterv1.WorldSpec) {
@@ -57,6 +57,16 @@ func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 		}
 	}
 	switch q := request.(type) {
+	case *musterv1.QueueRequest:
+		return dropForecast(&q.Forecast, rules)
+	case *musterv1.ListJobsRequest:
+		return dropForecast(&q.Forecast, rules)
+	case *musterv1.FindJobRequest:
+		return dropForecast(&q.Forecast, rules)
+	case *musterv1.JobsRequest:
+		return dropForecast(&q.Forecast, rules)
+	case *musterv1.ExplainRequest:
+		return dropForecast(&q.Forecast, rules)
 	case *musterv1.ChangeJobRequest:
 		dropLogins(&q.ImageLogins)
 	case *musterv1.UpsertWorldRequest:

@@ -96,6 +96,8 @@ func Check(m proto.Message) error {
 	case *musterv1.SubmitJobRequest, *musterv1.ChangeJobRequest, *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest,
 		*musterv1.ListJobsRequest, *musterv1.FindJobRequest:
 		return jobRequest(m)
+	case *musterv1.ForecastJobRequest:
+		return forecastJob(m)
 	case *musterv1.JoinRequest:
 		return join(m)
 	case *musterv1.LeaveRequest:

@@ -51,7 +51,8 @@ func kindOf(request any) callKind {
 		*musterv1.HistoryRequest, *musterv1.ExplainRequest, *musterv1.HostsRequest, *musterv1.QueueRequest,
 		*musterv1.UsageRequest, *musterv1.TeamsRequest, *musterv1.JobsRequest, *musterv1.TasksRequest,
 		*musterv1.RoleAddressRequest, *musterv1.ListJobsRequest, *musterv1.FindJobRequest, *musterv1.StatusRequest,
-		*musterv1.ListRequest, *musterv1.LogsRequest, *musterv1.DumpRequest, *musterv1.StatsRequest, *musterv1.RaftLogRequest:
+		*musterv1.ListRequest, *musterv1.LogsRequest, *musterv1.DumpRequest, *musterv1.StatsRequest, *musterv1.RaftLogRequest,
+		*musterv1.ForecastJobRequest:
 		return kindRead
 	}
 	return kindWrite

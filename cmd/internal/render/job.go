@@ -199,6 +199,7 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 	if reason := reasonOrLimit(c, job.GetTrouble(), worlds...); reason != "" {
 		t.Line("why: %s", OneLine(reason))
 	}
+	forecastLine(t, job.GetForecast(), answer.GetNowUnixMs())
 	if cause := jobCauseText(job); cause != "" {
 		t.Line("first cause: %s", cause)
 		t.WriteString(LastLines(job.GetFirstCause().GetExit()))

@@ -54,7 +54,7 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
 		text = joinGiven("; ", text, textIf(job.Pull != nil, job.Reason)) // Reason describes the pull of an image.
 	}
-	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), withTrouble(job, text),
+	return joinGiven("; ", StartClause(job.Forecast, job.StartsByUnixMs, nowUnixMs), withTrouble(job, text),
 		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
 }
 

@@ -33,7 +33,7 @@ record from the job history.
 			if err != nil {
 				return err
 			}
-			req := &musterv1.ExplainRequest{World: world, OneRank: rank != nil, Stale: stale}
+			req := &musterv1.ExplainRequest{World: world, OneRank: rank != nil, Stale: stale, Forecast: !stale}
 			if rank != nil {
 				req.Rank = *rank
 			}
@@ -54,7 +54,7 @@ func explainWorldOrJob(ctx context.Context, p render.Printer, cluster *client.Cl
 	}
 	explain := func() error { return explainWorld(ctx, p, cluster, req) }
 	err = explain()
-	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World, Stale: req.Stale})
+	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World, Stale: req.Stale, Forecast: req.Forecast})
 	switch {
 	case found == nil && req.Stale: // OrAbsent would wait for a leader
 		return err

@@ -37,22 +37,19 @@ func TeamLimits(ctx context.Context, cluster *client.Cluster, team string) (*mus
 	return nil, err
 }
 
-// addDefaults adds the defaults of the caller's team to the specs of a dry run, if a cluster is
-// configured and answers.
-func addDefaults(c *base.Globals, cmd *cobra.Command, specs []*musterv1.WorldSpec) {
-	muster := c.ConfiguredClient()
-	if muster == nil {
-		return
-	}
-	defer muster.Close()
+// addDefaults adds the defaults of the caller's team to the specs of a dry run, if the cluster
+// answers. It reports whether it has.
+func addDefaults(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, specs []*musterv1.WorldSpec) (hasAnswered bool) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), min(c.Timeout, defaultsPatience))
 	defer cancel()
-	cluster := muster.Cluster()
-	caller, _ := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	caller, err := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	if err != nil {
+		return false
+	}
 	team := caller.GetGrant().GetTeam()
 	limits, _ := TeamLimits(ctx, cluster, team)
 	if !fsm.HasDefaultResources(limits) {
-		return
+		return true
 	}
 	status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
 	var hosts *musterv1.HostsResponse
@@ -70,6 +67,7 @@ func addDefaults(c *base.Globals, cmd *cobra.Command, specs []*musterv1.WorldSpe
 		}
 		spec.Resources = fsm.WithDefaultResources(spec, limits, slices.ContainsFunc(hosts.GetHosts(), bringsGPU)).Resources
 	}
+	return true
 }
 
 // allowedHosts yields each host whose name a demand allows, with a count of 1.

@@ -62,15 +62,25 @@ func (r Request) Finish(
 	return created, err
 }
 
-// dryRun checks and prints a request. It needs no cluster.
+// dryRun checks and prints a request. It needs no cluster. If one answers, the request gets the
+// team's defaults, and the user a forecast.
 func (r Request) dryRun(c *base.Globals, cmd *cobra.Command) error {
 	if r.World != nil { // jobfile.Load has checked the roles of a job
 		if err := r.Flags.Check(r.World); err != nil {
 			return err
 		}
 	}
-	addDefaults(c, cmd, r.specs())
+	var cluster *client.Cluster
+	hasAnswered := false
+	if muster := c.ConfiguredClient(); muster != nil {
+		defer muster.Close()
+		cluster = muster.Cluster()
+		hasAnswered = addDefaults(c, cmd, cluster, r.specs())
+	}
 	_, err := r.Finish(cmd.Context(), c, cmd, nil, DryRun)
+	if err == nil && hasAnswered {
+		r.noteWhatIf(c, cmd, cluster)
+	}
 	return err
 }
 

@@ -44,6 +44,7 @@ func (s submission[V]) report(c *base.Globals, cmd *cobra.Command, wait bool) er
 	}
 	if note := s.created.GetNote(); note != "" {
 		fmt.Fprintln(log, "muster: job", s.name, render.OneLine(note))
+		noteStart(c, cmd, s.cluster, s.name, s.created.GetGeneration())
 	}
 	for _, dir := range distinct(s.uploads) {
 		fmt.Fprintf(log, "muster: files that the program writes into its copy of %s stay on its host; write results to a shared file system\n",
