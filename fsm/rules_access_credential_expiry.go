@@ -175,12 +175,13 @@ func (s *State) whyHostIsRefused(h *host) string {
 		return ""
 	}
 	name := groupOf(h.rec.Owner)
+	hasLostToken := owner.Credential == nil && owner.LoginSerial == 0 // a new invitation has dropped the expired one
 	switch {
-	case !s.isValidIdentity(owner), owner.Credential == nil: // nil: a new invitation has dropped the expired token
+	case !s.isValidIdentity(owner), hasLostToken:
 		return "the access of " + name + " has expired"
 	case owner.Grant.Role != roleHost && owner.Grant.Role != roleOperator:
 		return name + " no longer has the role host"
-	case owner.Certificate == "" && owner.Credential.Serial > s.hostRecord(h).incarnation: // stored after the join
+	case owner.Certificate == "" && owner.Credential.GetSerial() > s.hostRecord(h).incarnation: // stored after the join
 		return "the token of " + name + " was replaced"
 	}
 	return ""
@@ -201,7 +202,7 @@ const (
 )
 
 // browserOf returns the session or ticket of a caller; nil if it has none, or if that has ended for
-// good. The sessions of root end when the secret that opened them is retired.
+// good. The sessions of root and of Unix logins end when the secret that opened them is retired.
 func (s *State) browserOf(c *musterv1.Caller) *musterv1.BrowserRecord {
 	rec, ok := s.access.browsers.Get(string(c.GetBrowser()))
 	if !ok || s.core.ClockNs >= rec.UntilNs {
@@ -209,7 +210,8 @@ func (s *State) browserOf(c *musterv1.Caller) *musterv1.BrowserRecord {
 	}
 	security := s.core.Security
 	isSecretRetired := rec.Fingerprint != security.GetFingerprint() && rec.Fingerprint != security.GetPrevious()
-	if rec.Caller.Kind == musterv1.Caller_KIND_ROOT && isSecretRetired {
+	restsOnSecret := rec.Caller.Kind == musterv1.Caller_KIND_ROOT || rec.Caller.UnixLogin != nil
+	if restsOnSecret && isSecretRetired {
 		return nil
 	}
 	return rec
@@ -243,14 +245,17 @@ func (s *State) applyOpenBrowser(q *musterv1.OpenBrowserRequest) *musterv1.Outco
 	rec := &musterv1.BrowserRecord{
 		Hash: q.Hash,
 		// Omits Rank, Address, Browser.
-		Caller:      &musterv1.Caller{Kind: c.Kind, Name: clipTo(c.Name, MaxName), Serial: c.Serial},
+		Caller:      &musterv1.Caller{Kind: c.Kind, Name: clipTo(c.Name, MaxName), Serial: c.Serial, UnixLogin: c.UnixLogin},
 		Ticket:      q.Ticket,
 		Fingerprint: s.core.Security.GetFingerprint(),
 		Team:        s.entry.rights.record.GetGrant().GetTeam(),
 	}
 	lifetime := BrowserSessionTime
-	if q.Ticket {
+	switch {
+	case q.Ticket:
 		lifetime = TicketTime
+	case c.UnixLogin != nil: // nothing checks its group during the session
+		lifetime = loginBrowserTime
 	}
 	rec.UntilNs, rec.UntilUnixMs = s.expiryIn(int64(lifetime))
 

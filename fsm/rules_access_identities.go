@@ -30,7 +30,8 @@ import (
 //  5. An operator revokes the identity (applyRevoke). Its hosts leave the pool at once. The record
 //     stays for 30 days or until its name is reused, so that the caller learns why it is refused.
 //
-// An expired identity also stays, but only until the table is too full for a new one.
+// An expired identity also stays, but only until the table is too full for a new one. A Unix
+// login creates an identity without these steps (rules_access_unix_logins.go).
 //
 // No two identities have the same hash or the same host, and an identity never changes its team. An
 // operator grants no team or lifetime beyond its own (permitInvite). Only an administrator decides
@@ -47,6 +48,9 @@ const (
 
 // permitInvite refuses to grant a right that the caller lacks. The row in permit checks the role.
 func (s *State) permitInvite(r Rights, q *musterv1.InviteRequest) *musterv1.Refusal {
+	if refusal := r.permitLastingCredential(q); refusal != nil {
+		return refusal
+	}
 	if q.GetCertificate() != "" && !r.IsAdmin() { // the certificate could belong to another team's program
 		return r.refuseAction("map a certificate", roleOperator)
 	}
@@ -56,7 +60,7 @@ func (s *State) permitInvite(r Rights, q *musterv1.InviteRequest) *musterv1.Refu
 	if rec := s.access.get(q.GetName()); rec != nil && !r.covers(rec.Grant.Team) {
 		return nameTaken("invite", q.GetName())
 	}
-	if refusal := s.permitUnixUser(r, q); refusal != nil {
+	if refusal := cmp.Or(s.permitUnixUser(r, q), s.permitLogins(r, q)); refusal != nil {
 		return refusal
 	}
 	if r.record.GetUntilNs() == 0 { // the caller never expires
@@ -69,6 +73,15 @@ func (s *State) permitInvite(r Rights, q *musterv1.InviteRequest) *musterv1.Refu
 	return nil
 }
 
+// permitLastingCredential refuses a Unix login. With an invitation, it would keep its access after
+// it has left its group.
+func (r Rights) permitLastingCredential(q *musterv1.InviteRequest) *musterv1.Refusal {
+	if r.caller.GetUnixLogin() == nil {
+		return nil
+	}
+	return notAllowed("cannot invite %s: a Unix login cannot create invitations or tokens; ask an administrator", q.GetName())
+}
+
 // applyInvite creates or renews an identity. A renewed one gets the new grant at once, and keeps
 // its token until the new invitation is used.
 func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
@@ -78,17 +91,22 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			return out
 		}
 		rec := &musterv1.AccessRecord{Name: q.Name, SinceUnixMs: s.entry.wallMs}
-		if old := s.access.get(q.Name); s.isRenewedBy(old, q) {
+		old := s.access.get(q.Name)
+		if s.isRenewedBy(old, q) {
 			rec = proto.CloneOf(old)
+			rec.BarLifted = false
 		}
 		s.addInviters(rec)
 		team := cmp.Or(q.Grant.Team, rec.Grant.GetTeam(), s.entry.rights.Team)
-		// Omits UnixUser: grantUnixUser checks and sets it.
+		// Omits UnixUser, Logins: grantUnixUser and grantLogins check and set them.
 		grant := &musterv1.Grant{Role: q.Grant.Role, World: q.Grant.World, Team: team}
 		if out := cmp.Or(s.checkInviteFits(rec, grant, q), s.checkNewCredential(q.Name, team, hash)); out != nil {
 			return out
 		}
 		if out := s.grantUnixUser(rec, grant, q); out != nil {
+			return out
+		}
+		if out := s.grantLogins(rec, grant, q); out != nil {
 			return out
 		}
 
@@ -101,7 +119,9 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			rec.Host = ""
 		}
 		s.makeRoomForIdentity(rec.Name, team)
+		s.keepBar(s.barFrom(old))
 		s.putAccess(rec)
+		s.liftBar(q.Grant.UnixUser)
 		if grant.UnixUser == "" { // the members of a group never get a Unix user
 			s.updateGroup(rec, q)
 		}
@@ -233,7 +253,7 @@ func (s *State) identitiesToDrop(name, team string) []*musterv1.AccessRecord {
 // makeRoomForIdentity frees the room on which checkNewCredential has counted.
 func (s *State) makeRoomForIdentity(name, team string) {
 	for _, rec := range s.identitiesToDrop(name, team) {
-		s.dropAccess(rec)
+		s.forgetIdentity(rec)
 	}
 }
 
@@ -423,6 +443,7 @@ func (s *State) grantUnixUser(rec *musterv1.AccessRecord, grant *musterv1.Grant,
 	grant.UnixUser = cmp.Or(requested, earlier)
 	if grant.UnixUser != earlier {
 		rec.Credential, rec.Certificate, rec.Lasting = nil, "", false
+		rec.LoginSerial = 0
 	}
 	return nil
 }
@@ -552,7 +573,7 @@ func (s *State) applyRevoke(q *musterv1.RevokeRequest) *musterv1.Outcome {
 				names = append(names, rec.Name)
 				s.revokeIdentity(rec)
 			case !s.isValidIdentity(rec) && rec.UntilNs+revokedRetention < s.core.ClockNs:
-				s.dropAccess(rec)
+				s.forgetIdentity(rec)
 			}
 		}
 		if len(names) > 0 {
@@ -589,6 +610,7 @@ func (s *State) revokeIdentity(rec *musterv1.AccessRecord) {
 		rec.Revoked = s.core.Number
 		rec.UntilNs = s.core.ClockNs
 		rec.Host = ""
+		rec.BarLifted = false
 		if rec.Certificate != "" {
 			rec.Credential = nil // another identity may get the certificate
 		}
@@ -637,9 +659,11 @@ func (s *State) restoreAccess(file *State) (names []string) {
 	if s.follows(CredentialsExpireByDate) && !file.follows(CredentialsExpireByDate) {
 		file.dateCredentials(file.core.WallMs)
 	}
+	s.restoreLogins(file)
 	shiftNs := s.core.ClockNs - file.core.ClockNs
 	for _, rec := range file.access.byName.Values() {
 		if s.access.collides(rec) || s.access.byName.Len() >= maxIdentities {
+			s.keepBar(file.barFrom(rec))
 			continue
 		}
 		if rec.UntilNs != 0 {

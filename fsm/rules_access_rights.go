@@ -18,7 +18,8 @@ import (
 //	node         always                                      no role
 //	root         always: it proves the cluster's secret      the role operator, without a team
 //	identity     until it is replaced, revoked or expired    the grant of the identity
-//	invitation   likewise; permitTake limits its use         no role; it serves to log in
+//	Unix login   see checkUnixLogin                          the same, but it invites nobody
+//	invitation   as an identity; permitTake limits its use   no role; it serves to log in
 //	pass         until the run of its rank has ended         the role proc, for that rank
 //	none         in an open cluster                          the role operator, without a team
 //
@@ -133,17 +134,26 @@ func (s *State) SessionRightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) 
 // rec may be nil.
 func (s *State) checkCredential(c *musterv1.Caller, rec *musterv1.AccessRecord) *musterv1.Refusal {
 	const remedy = "; ask an operator for a new invitation"
+	if c.UnixLogin != nil {
+		return s.checkUnixLogin(c, rec)
+	}
 	stored := rec.GetCredential()
 	if c.Kind == musterv1.Caller_KIND_INVITATION {
 		stored = rec.GetInvitation().GetCredential()
 	}
-	switch {
-	case stored == nil || stored.Serial != c.Serial:
+	if stored == nil || stored.Serial != c.Serial {
 		return unknownCaller(false, "%s no longer has this credential"+remedy, c.Name)
+	}
+	return s.checkHasNotEnded(rec, remedy)
+}
+
+// checkHasNotEnded refuses an identity that has ended for good. remedy ends the message.
+func (s *State) checkHasNotEnded(rec *musterv1.AccessRecord, remedy string) *musterv1.Refusal {
+	switch {
 	case rec.RevokedBy != "":
-		return unknownCaller(true, "%s was revoked by %s"+remedy, c.Name, rec.RevokedBy)
+		return unknownCaller(true, "%s was revoked by %s%s", rec.Name, rec.RevokedBy, remedy)
 	case !s.isValidByClusterTime(rec):
-		return unknownCaller(true, "the access of %s has expired"+remedy, c.Name)
+		return unknownCaller(true, "the access of %s has expired%s", rec.Name, remedy)
 	}
 	return nil
 }
@@ -204,7 +214,7 @@ func (r Rights) isBoundToOtherWorld(name string) bool { return r.World != "" && 
 
 // Grant returns the role and its restrictions.
 func (r Rights) Grant() *musterv1.Grant {
-	return &musterv1.Grant{Role: r.Role, Team: r.Team, World: r.World, UnixUser: r.UnixUser}
+	return &musterv1.Grant{Role: r.Role, Team: r.Team, World: r.World, UnixUser: r.UnixUser, Logins: r.hasLogins()}
 }
 
 // Teams.
@@ -447,6 +457,9 @@ func GrantText(g *musterv1.Grant) string {
 	}
 	if g.GetUnixUser() != "" {
 		text += " with the Unix user " + g.UnixUser
+	}
+	if g.GetLogins() {
+		text += " that may vouch for its users"
 	}
 	return text
 }

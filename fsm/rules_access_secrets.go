@@ -37,7 +37,7 @@ import (
 // rules_access_environment_space_test.go show how those are stored.
 
 // adoptSecret takes the secret of a new leader if the state has none, or if all nodes have lost it.
-// A new cluster is secured from then on. Any other cluster loses its identities and browsers.
+// A new cluster is secured from then on. Any other cluster loses its identities and group rules.
 func (s *State) adoptSecret(t *musterv1.TermStart, isNew bool) {
 	if len(t.Fingerprints) == 0 {
 		return
@@ -52,7 +52,7 @@ func (s *State) adoptSecret(t *musterv1.TermStart, isNew bool) {
 		s.core.Security = &musterv1.Security{Secured: true, Fingerprint: fingerprint, Number: s.core.Number}
 		return
 	}
-	s.access = newAccessTable()
+	s.forgetAllAccess()
 	text := fmt.Sprintf("the cluster has the new secret %.4s, and no identities", fingerprint)
 	s.updateSecurity(text, func(sec *musterv1.Security) { sec.Fingerprint, sec.Previous = fingerprint, "" })
 }

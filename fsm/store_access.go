@@ -21,10 +21,14 @@ import (
 // the digest. The methods of accessTable only keep the indexes and counts, so the loader uses them
 // directly. For the rules, see rules_access_identities.go and rules_access_credential_expiry.go.
 
-// accessTable has the identities and the browsers. All fields but byName and browsers are derived.
+// accessTable has the identities, the browsers, the group rules and the bars. The other fields are
+// derived.
 type accessTable struct {
 	byName          btree.Map[string, *musterv1.AccessRecord]
 	browsers        btree.Map[string, *musterv1.BrowserRecord] // by hash
+	groupRules      btree.Map[string, *musterv1.GroupRule]     // by group
+	bars            btree.Map[string, *musterv1.UnixBar]       // by Unix user
+	namesOfUnixUser map[string][]string                        // sorted
 	byHash          map[string]*musterv1.AccessRecord          // of credentials and of invitations
 	byHost          map[string]*musterv1.AccessRecord          // by AccessRecord.Host, unless that is empty
 	recordsOfTeam   map[string]int                             // also revoked ones
@@ -37,6 +41,7 @@ type accessTable struct {
 
 func newAccessTable() *accessTable {
 	return &accessTable{
+		namesOfUnixUser: map[string][]string{},
 		byHash:          map[string]*musterv1.AccessRecord{},
 		byHost:          map[string]*musterv1.AccessRecord{},
 		recordsOfTeam:   map[string]int{},
@@ -79,6 +84,7 @@ func (t *accessTable) set(rec *musterv1.AccessRecord) {
 	if rec.Host != "" {
 		t.byHost[rec.Host] = rec
 	}
+	t.indexUnixUser(rec)
 	t.count(rec, +1)
 	t.lastExpiryNs = max(t.lastExpiryNs, rec.UntilNs)
 }
@@ -93,6 +99,7 @@ func (t *accessTable) remove(name string) {
 		delete(t.byHash, hash)
 	}
 	delete(t.byHost, rec.Host)
+	t.unindexUnixUser(rec)
 	t.count(rec, -1)
 }
 
@@ -128,6 +135,9 @@ func (t *accessTable) collides(rec *musterv1.AccessRecord) bool {
 	return t.get(rec.Name) != nil || t.byHost[rec.Host] != nil || slices.ContainsFunc(hashesOf(rec), isKnown)
 }
 
+// maxAccessRecord bounds the texts in the record of an identity, in bytes.
+const maxAccessRecord = maxText + (maxInviters+8)*MaxName
+
 // checkAccessRecord checks a record of a file, without regard to the other records.
 func (s *State) checkAccessRecord(rec *musterv1.AccessRecord) error {
 	i := rec.Invitation
@@ -135,8 +145,8 @@ func (s *State) checkAccessRecord(rec *musterv1.AccessRecord) error {
 	switch {
 	case rec.Name == "" || rec.Name == rootOwner,
 		s.checkGrant(rec.Grant) != nil,
-		!fits(rec, maxText+(maxInviters+8)*MaxName),
-		!s.areDrawn(rec.Credential.GetSerial(), i.GetCredential().GetSerial(), rec.Revoked),
+		!fits(rec, maxAccessRecord),
+		!s.areDrawn(rec.Credential.GetSerial(), i.GetCredential().GetSerial(), rec.Revoked, rec.LoginSerial),
 		i != nil && i.Credential == nil,
 		rec.UntilNs < -maxClock || rec.UntilNs > s.core.ClockNs+maxTTL,
 		!s.isDeadline(i.GetUntilNs()),

@@ -152,6 +152,8 @@ const (
 	jobKind         recordKind = 290
 	jobOutcomesKind recordKind = 291
 	pastJobKind     recordKind = 360
+	groupRuleKind   recordKind = 761
+	unixBarKind     recordKind = 762
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -216,6 +218,10 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{jobOutcomesKind, b.JobOutcomes.Job, uint64(b.JobOutcomes.Role), uint64(b.JobOutcomes.First)}
 	case *musterv1.Record_PastJob:
 		return recordKey{kind: pastJobKind, first: b.PastJob.Ended}
+	case *musterv1.Record_GroupRule:
+		return recordKey{kind: groupRuleKind, name: b.GroupRule.Group}
+	case *musterv1.Record_UnixBar:
+		return recordKey{kind: unixBarKind, name: b.UnixBar.UnixUser}
 	case *musterv1.Record_Team:
 		return recordKey{kind: teamKind, name: b.Team.Team}
 	case *musterv1.Record_Usage:
@@ -339,6 +345,10 @@ func (l *loader) load(r *musterv1.Record) error {
 		return s.loadJobOutcomes(b.JobOutcomes)
 	case *musterv1.Record_PastJob:
 		return s.loadPast(b.PastJob)
+	case *musterv1.Record_GroupRule:
+		return s.loadGroupRule(b.GroupRule)
+	case *musterv1.Record_UnixBar:
+		return s.loadBar(b.UnixBar)
 	}
 	return nil
 }

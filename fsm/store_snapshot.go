@@ -60,6 +60,8 @@ type Frozen struct {
 	teams        []*musterv1.TeamRecord    // by name
 	usage        []*musterv1.Usage         // by day, team and owner
 	jobs         frozenJobs
+	groupRules   []*musterv1.GroupRule // by group
+	bars         []*musterv1.UnixBar   // by Unix user
 }
 
 // Freeze returns the present state. It copies the lists of worlds and of pages, but neither members
@@ -88,6 +90,8 @@ func (s *State) Freeze() (*Frozen, error) {
 		teams:        s.teams.Values(),
 		usage:        slices.Clone(s.usage),
 		jobs:         s.freezeJobs(),
+		groupRules:   s.access.groupRules.Values(),
+		bars:         s.access.bars.Values(),
 	}
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
@@ -241,6 +245,12 @@ func (f *Frozen) writeRecords(w *fileWriter) {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e}})
 	}
 	f.jobs.write(w)
+	for _, rule := range f.groupRules {
+		w.record(&musterv1.Record{Body: &musterv1.Record_GroupRule{GroupRule: rule}})
+	}
+	for _, bar := range f.bars {
+		w.record(&musterv1.Record{Body: &musterv1.Record_UnixBar{UnixBar: bar}})
+	}
 }
 
 func (f frozenJobs) write(w *fileWriter) {

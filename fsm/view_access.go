@@ -40,8 +40,9 @@ func (s *State) IdentifyBrowser(hash []byte) *musterv1.Caller {
 	if !ok {
 		return nil
 	}
+	c := rec.Caller
 	// Omits Rank, Address.
-	return &musterv1.Caller{Kind: rec.Caller.Kind, Name: rec.Caller.Name, Serial: rec.Caller.Serial, Browser: rec.Hash}
+	return &musterv1.Caller{Kind: c.Kind, Name: c.Name, Serial: c.Serial, Browser: rec.Hash, UnixLogin: c.UnixLogin}
 }
 
 // RunOf returns the spawn order and the pass of a member that a host runs; order is 0 for other
@@ -54,7 +55,7 @@ func (s *State) RunOf(p *musterv1.ProcRef) (order uint64, pass string) {
 }
 
 // Identities returns a page of the valid identities that the caller covers, by name. More follow if
-// the page has a NextPageToken.
+// the page has a NextPageToken. The last page also has the group rules and the bars.
 func (s *State) Identities(r Rights, q *musterv1.ListRequest) *musterv1.ListResponse {
 	const pageSize = DefaultPage / 4
 	page := &musterv1.ListResponse{ClockNs: s.core.ClockNs}
@@ -69,6 +70,9 @@ func (s *State) Identities(r Rights, q *musterv1.ListRequest) *musterv1.ListResp
 		page.Identities = append(page.Identities, s.viewIdentity(rec))
 		return true
 	})
+	if page.NextPageToken == "" {
+		page.GroupRules, page.Bars = s.groupRulesOf(r), s.barsOf(r)
+	}
 	return page
 }
 
@@ -102,9 +106,11 @@ func (s *State) AnonymousHosts() (names []string) {
 
 // Expiry.
 
-// AccessExpires reports whether an identity or a browser's session may still expire. The leader
-// must then advance the clocks.
-func (s *State) AccessExpires() bool { return s.access.lastExpiryNs > s.core.ClockNs }
+// AccessExpires reports whether an identity, a browser's session or the token of a Unix login may
+// still expire. The leader must then advance the clocks.
+func (s *State) AccessExpires() bool {
+	return s.access.lastExpiryNs > s.core.ClockNs || s.access.groupRules.Len() > 0
+}
 
 // AccessExpiresWithin reports whether an identity or a browser's session expires within some time
 // after the last entry. It may read all of them.

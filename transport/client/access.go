@@ -49,6 +49,17 @@ func (c *Cluster) Revoke(ctx context.Context, req *musterv1.RevokeRequest) (*mus
 	return write(ctx, c, "revoke", &req.Meta, rpc(newAccess, accessService.Revoke, req))
 }
 
+// SetGroupRule decides whether the members of a Unix group may log in.
+func (c *Cluster) SetGroupRule(ctx context.Context, req *musterv1.SetGroupRuleRequest) (*musterv1.SetGroupRuleResponse, error) {
+	req = proto.CloneOf(req)
+	return write(ctx, c, "set the group rule", &req.Meta, rpc(newAccess, accessService.SetGroupRule, req))
+}
+
+// Vouch returns a short-lived token for a Unix user whom this host has authenticated.
+func (c *Cluster) Vouch(ctx context.Context, req *musterv1.VouchRequest) (*musterv1.VouchResponse, error) {
+	return do(ctx, c.client, call{op: "log in", read: true}, rpc(newAccess, accessService.Vouch, req))
+}
+
 // WhoAmI describes the caller.
 func (c *Cluster) WhoAmI(ctx context.Context, req *musterv1.WhoAmIRequest) (*musterv1.WhoAmIResponse, error) {
 	return do(ctx, c.client, call{op: "identify", read: true}, rpc(newAccess, accessService.WhoAmI, req))

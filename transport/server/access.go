@@ -52,15 +52,23 @@ func (v *accessService) WhoAmI(ctx context.Context, q *musterv1.WhoAmIRequest) (
 	r.MayChangeWorlds, r.MayChangeCluster = rights.Role == musterv1.Grant_ROLE_OPERATOR, rights.IsAdmin()
 	r.MayScheduleHosts, r.MayReadOutput = r.MayChangeWorlds, rights.Role != musterv1.Grant_ROLE_UNSPECIFIED
 	r.Owner, r.MayCreateWorlds = rights.Owner(), rights.MayCreateWorlds()
+	r.UnixLogin, r.Authority = callerOf(ctx).GetUnixLogin(), v.s.authority()
 	v.s.local(func(st *fsm.State) {
+		r.MayVouch, r.Fingerprint = st.MayVouch(rights), st.Security().GetFingerprint()
+		r.AskAgainNs = int64(max(minAskAgain, time.Duration(st.HostCount())*askAgainPerHost))
 		if r.MayCreateWorlds && st.SendsMail() {
 			r.MailDomains = v.s.cfg.MailDomains
 		}
 	})
-	for _, secret := range v.s.cfg.Keys.Trusted() {
-		r.Authority += secret.AuthorityPEM()
-	}
 	return r, rpcstatus.Error(refusal)
+}
+
+// authority returns WhoAmIResponse.authority.
+func (s *Server) authority() (pem string) {
+	for _, secret := range s.cfg.Keys.Trusted() {
+		pem += secret.AuthorityPEM()
+	}
+	return pem
 }
 
 func (v *accessService) List(ctx context.Context, q *musterv1.ListRequest) (*musterv1.ListResponse, error) {

@@ -67,6 +67,9 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 
 // refuse records that a call has shown no valid credential, and returns its error.
 func (c *conn) refuse(caller *musterv1.Caller, refusal *musterv1.Refusal) error {
+	if refusal == loginExpired {
+		return rpcstatus.Error(refusal)
+	}
 	c.s.refused(cmp.Or(caller, &musterv1.Caller{Address: c.remote.Host()}), fsm.Rights{}, refusal)
 	mayBeRight := refusal.Reason == musterv1.Reason_REASON_NO_LEADER
 	if !mayBeRight && c.wrong.Add(1) == maxWrong {
@@ -100,6 +103,9 @@ func (c *conn) identify(md metadata.MD) (*musterv1.Caller, *musterv1.Refusal) {
 	if proto.Unmarshal([]byte(strings.Join(md[callerKey], "")), first) != nil {
 		return nil, unknownCaller(tlsconf.NoCredential)
 	}
+	if c.s.hasExpired(tokenOf(first)) { // the clock in the forwarder's state may lag
+		return first, loginExpired
+	}
 	return first, nil
 }
 
@@ -120,6 +126,8 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 	case from.Name.Root() != "":
 		name := strings.ToValidUTF8(from.Name.Root(), "?")
 		return &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT, Name: name, Address: from.Host()}, nil
+	case token.Kind == tlsconf.KindUnixLogin:
+		return s.identifyUnixLogin(from, token)
 	}
 
 	// A pass names its caller. Any other credential has a hash, by which the state finds the caller.

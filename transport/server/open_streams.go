@@ -36,6 +36,10 @@ type credential struct {
 	serial uint64
 }
 
+func credentialOf(c *musterv1.Caller) credential {
+	return credential{c.GetKind(), c.GetName(), c.GetSerial()}
+}
+
 // openStream is a stream that was authorized when it began.
 type openStream struct {
 	grpc.ServerStream
@@ -45,6 +49,8 @@ type openStream struct {
 	request proto.Message                  // an empty one
 	number  uint64                         // ascending
 	grant   atomic.Pointer[musterv1.Grant] // when it began
+	// token is the Unix login at whose expiry the stream ends; nil if there is none. See prolong.
+	token atomic.Pointer[musterv1.UnixLogin]
 }
 
 func (o *openStream) Context() context.Context { return o.ctx }
@@ -70,7 +76,10 @@ func (s *Server) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.S
 	o.request, _ = messagesOf(info.FullMethod)
 	o.ctx, o.end = context.WithCancelCause(stream.Context())
 	defer o.end(nil)
-	key := credential{o.caller.GetKind(), o.caller.GetName(), o.caller.GetSerial()}
+	if endsWithToken(o.request) {
+		o.token.Store(tokenOf(o.caller))
+	}
+	key := credentialOf(o.caller)
 	defer s.streams.add(key, o)() // before the check, so that no revocation falls in between
 
 	rights, refusal := s.authorize(o.ctx, o.request)
@@ -168,6 +177,9 @@ func (s *Server) Reauthorize() {
 		rights, refusal := s.authorize(o.ctx, o.request)
 		if began := o.grant.Load(); refusal == nil && began != nil && (began.Role != rights.Role || began.World != rights.World) {
 			refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_DROPPED, Message: "your rights have changed: call again"}
+		}
+		if refusal == nil && s.hasExpired(o.token.Load()) {
+			refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_DROPPED, Message: loginExpired.Message}
 		}
 		if refusal != nil {
 			o.end(rpcstatus.Error(refusal))

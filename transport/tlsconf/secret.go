@@ -58,6 +58,7 @@ type Secret struct {
 	authority                 *x509.Certificate
 	fingerprint               Fingerprint
 	passKey, ivKey, cipherKey []byte
+	loginKey                  []byte
 	// nodeServerName is the server name by which nodes skip the queue of handshakes. It proves nothing
 	// else, since it travels in the clear.
 	nodeServerName string
@@ -105,6 +106,7 @@ func derive(seed []byte) *Secret {
 	key := func(label string) []byte { return must(hkdf.Key(sha256.New, seed, nil, "muster 1 "+label, 32)) }
 	s := &Secret{
 		seed: seed, passKey: key("passes"), ivKey: key("variables iv"), cipherKey: key("variables cipher"),
+		loginKey:       key("unix logins"),
 		nodeServerName: digits.EncodeToString(key("node server name")[:10]) + "." + ServerName,
 	}
 	for i := 0; s.key == nil; i++ { // one candidate in 2^32 is no key of P-256

@@ -19,6 +19,7 @@ const (
 	KindGroupInvitation Kind = "mg1-" // for many uses
 	KindPass            Kind = "mp1-"
 	KindBrowser         Kind = "mb1-" // the session of a browser, or a ticket for one
+	KindUnixLogin       Kind = "mu1-" // of a user for whom a host has vouched
 )
 
 const (
@@ -33,8 +34,8 @@ type Token struct {
 	Kind Kind
 	// Fingerprint is that of the servers to which it may be sent.
 	Fingerprint Fingerprint
-	key         string // random; of a pass, the MAC of run
-	run         string // of a pass: ".ORDER.RANK.PROOF.WORLD"
+	key         string // random; of a pass or a Unix login, the MAC of run
+	run         string // of a pass: ".ORDER.RANK.PROOF.WORLD"; of a Unix login: ".CLAIMS"
 }
 
 // NewToken draws a token or an invitation.
@@ -53,7 +54,9 @@ func ParseToken(text string) (Token, error) {
 		return Token{}, ErrToken
 	}
 	t := Token{Kind(text[:kindLength]), text[kindLength:key], text[key:run], text[run:]}
-	if _, ok := t.Run(); ok || t.run == "" && (t.Kind == KindIdentity || t.Kind == KindBrowser || t.IsInvitation()) {
+	_, isPass := t.Run()
+	isDrawn := t.run == "" && (t.Kind == KindIdentity || t.Kind == KindBrowser || t.IsInvitation())
+	if isPass || isDrawn || t.claims() != nil {
 		return t, nil
 	}
 	return Token{}, ErrToken
@@ -104,4 +107,32 @@ func (t Token) Run() (r Run, ok bool) {
 // Issued reports whether a pass was made with this secret.
 func (s *Secret) Issued(pass Token) bool {
 	return pass.Kind == KindPass && hmac.Equal([]byte(pass.key), []byte(digits.EncodeToString(mac(s.passKey, pass.run))))
+}
+
+// UnixLogin returns the token of a Unix login, which carries claims of at most 588 bytes.
+func (s *Secret) UnixLogin(claims []byte) Token {
+	run := "." + digits.EncodeToString(claims)
+	return Token{KindUnixLogin, s.fingerprint, digits.EncodeToString(mac(s.loginKey, run)), run}
+}
+
+// Claims returns the claims of a Unix login; nil unless this secret has made the token.
+func (s *Secret) Claims(t Token) []byte {
+	claims := t.claims()
+	if claims == nil || !hmac.Equal([]byte(t.key), []byte(s.UnixLogin(claims).key)) {
+		return nil
+	}
+	return claims
+}
+
+// claims returns the claims of a Unix login without verifying them; nil for any other token.
+func (t Token) claims() []byte {
+	text, hasDot := strings.CutPrefix(t.run, ".")
+	if t.Kind != KindUnixLogin || !hasDot {
+		return nil
+	}
+	claims, err := digits.DecodeString(text)
+	if err != nil || len(claims) == 0 {
+		return nil
+	}
+	return claims
 }

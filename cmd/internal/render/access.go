@@ -33,10 +33,45 @@ func Identities(t *Buffer, list *musterv1.ListResponse) {
 		}
 		rows = append(rows, []string{
 			rec.GetName(), fsm.RoleName(rec.GetGrant().GetRole()), rec.GetGrant().GetTeam(), ago(rec.GetSinceUnixMs()), expires,
-			ago(i.GetSeenUnixMs()), i.GetAddress(), invitation, inviter, rec.GetGrant().GetUnixUser(),
+			ago(i.GetSeenUnixMs()), i.GetAddress(), invitation, inviter, rec.GetGrant().GetUnixUser(), unixLoginText(rec),
 		})
 	}
-	t.Table("NAME ROLE TEAM SINCE EXPIRES SEEN FROM INVITATION INVITER UNIX-USER", rows)
+	t.Table("NAME ROLE TEAM SINCE EXPIRES SEEN FROM INVITATION INVITER UNIX-USER UNIX-LOGIN", rows)
+	if len(list.GetGroupRules()) > 0 {
+		t.Line("")
+		GroupRules(t, list)
+	}
+}
+
+// unixLoginText says whether an identity vouches for Unix users, or has logged in as one.
+func unixLoginText(rec *musterv1.AccessRecord) string {
+	switch {
+	case rec.GetGrant().GetLogins():
+		return "vouches"
+	case rec.GetLoginSerial() != 0:
+		return "used"
+	}
+	return ""
+}
+
+// GroupRules lists the rules for Unix groups in the order in which they apply, and the barred users.
+func GroupRules(t *Buffer, list *musterv1.ListResponse) {
+	var rules, bars [][]string
+	for _, rule := range list.GetGroupRules() {
+		rules = append(rules, []string{rule.Group, fsm.RoleName(rule.Role), rule.Team})
+	}
+	t.Table("UNIX-GROUP ROLE TEAM", rules)
+	for _, bar := range list.GetBars() {
+		why := "expired"
+		if bar.RevokedBy != "" {
+			why = "revoked by " + bar.RevokedBy
+		}
+		bars = append(bars, []string{bar.UnixUser, bar.Identity, why})
+	}
+	if len(bars) > 0 {
+		t.Line("")
+		t.Table("BARRED-UNIX-USER IDENTITY REASON", bars)
+	}
 }
 
 func SecurityText(s *musterv1.Security) string {

@@ -24,7 +24,7 @@ import (
 
 func NewAccess(c *base.Globals) *cobra.Command {
 	return base.Group("access", "Manage the identities of users, hosts and programs",
-		newAccessAdd(c), newAccessList(c), newAccessRevoke(c), newAccessCA(c))
+		newAccessAdd(c), newAccessGroup(c), newAccessList(c), newAccessRevoke(c), newAccessCA(c))
 }
 
 func newAccessAdd(c *base.Globals) *cobra.Command {
@@ -49,7 +49,10 @@ With --team, the role applies only to that team's worlds and hosts. NAME can be 
 
 With --unix-user, root agents run the identity's programs as that Unix user. Only an administrator
 (an operator without a team) can set the Unix user, or re-invite an identity that has one. Changing
-the Unix user invalidates the identity's current token.`,
+the Unix user invalidates the identity's current token.
+
+With --logins, a host vouches for the members of the Unix groups in 'muster access group'. Only an
+administrator can grant --logins, or re-invite an identity that has it.`,
 		Example: `  muster access add ann --role reader
   muster access add bob@example.org --role user --team vision --unix-user bob
   muster access add gpu --role host --uses 100 > gpu.invitation
@@ -58,13 +61,16 @@ the Unix user invalidates the identity's current token.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
 			req.TtlNs = int64(ttl)
-			req.Grant.Role = musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(role)])
-			if req.Grant.Role == 0 { // The map has no such role.
+			req.Grant.Role = roleNamed(role)
+			if req.Grant.Role == musterv1.Grant_ROLE_UNSPECIFIED {
 				return parse.Usagef("--role %q: give operator, user, reader, host or proc", role)
 			}
 			setsUser := req.Grant.UnixUser != "" && !req.NoUnixUser
 			if cmd.Flags().Changed("unix-user") && !setsUser {
 				return parse.Usagef("specify either --unix-user with a name, or --no-unix-user")
+			}
+			if cmd.Flags().Changed("logins") && !req.Grant.Logins { // --logins=false must not keep the right
+				req.NoLogins = true
 			}
 			token, err := addCredential(req, lasting)
 			if err != nil {
@@ -80,6 +86,9 @@ the Unix user invalidates the identity's current token.`,
 		"Unix user that the identity's programs run as (default: unchanged; none for a new identity)")
 	flagdef.Bool(cmd, &req.NoUnixUser, "no-unix-user", false,
 		"remove the identity's Unix user; its existing worlds keep running as that user")
+	flagdef.Bool(cmd, &req.Grant.Logins, "logins", false,
+		"let the host vouch for its Unix users, for the role host (default: unchanged; off for a new identity)")
+	flagdef.Bool(cmd, &req.NoLogins, "no-logins", false, "withdraw --logins, which immediately ends the logins from the host")
 	flagdef.Text(cmd, &req.Grant.Team, "team", "", "team that the identity belongs to (default: your team)")
 	flagdef.Text(cmd, &req.Grant.World, "world", "", "name of the only world that the identity can join, for the role proc")
 	flagdef.Duration(cmd, &ttl, "ttl", 0,
@@ -201,7 +210,8 @@ created from it.
 
 The sessions of a revoked identity are closed on all nodes. Its hosts are treated as lost and
 removed from the pool. Its interactive jobs, from 'muster shell', salloc or srun, end. Its other jobs
-keep running. The command lists both kinds of job.`,
+keep running. The command lists both kinds of job. Its Unix user cannot log in through a group until
+an administrator adds that user again with --unix-user.`,
 		Example: "  muster access revoke ann",
 		Args:    base.ExactArgs("one name"),
 		RunE: func(cmd *cobra.Command, args []string) error {

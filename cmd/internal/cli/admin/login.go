@@ -140,6 +140,9 @@ func NewWhoAmI(c *base.Globals) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return base.Request(c, cmd, (*client.Cluster).WhoAmI, &musterv1.WhoAmIRequest{}, func(t *render.Buffer, a *musterv1.WhoAmIResponse) {
 				t.Line("You are %s, %s.", render.OneLine(cmp.Or(a.GetName(), "anonymous")), fsm.GrantText(a.GetGrant()))
+				if login := a.GetUnixLogin(); login != nil {
+					t.Line("Host %s vouches for you, as a member of the Unix group %s.", render.OneLine(login.Machine), render.OneLine(login.Group))
+				}
 			})
 		},
 	}

@@ -1,0 +1,108 @@
+package fsm
+
+import (
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Bars: why a person whose identity has ended cannot simply log in again.
+//
+// An identity that is revoked or has expired bars its Unix user. No command marks an expiry, so the
+// record itself is the bar while it exists. Before a rule drops or replaces such a record, it
+// stores a UnixBar in its place (keepBar).
+//
+// Only an invitation that names the Unix user lifts the bar, and only an administrator may send
+// one. For example, the operator of a team revokes ann, and invites the name ann again. The new
+// identity has no Unix user, and the Unix user ann stays barred.
+//
+// The script unix_logins_bars.txt in testdata shows the rules.
+
+const (
+	// With so many stored bars, no login creates an identity any more.
+	maxBarsForLogins = 1 << 14
+	// maxBars leaves room for a bar of each identity that exists by then.
+	maxBars = maxBarsForLogins + maxIdentities
+)
+
+// barOf returns the bar of a Unix user; nil if there is none.
+func (s *State) barOf(user string) *musterv1.UnixBar {
+	if bar, ok := s.access.bars.Get(user); ok {
+		return bar
+	}
+	for _, rec := range s.access.withUnixUser(user) {
+		if bar := s.barFrom(rec); bar != nil {
+			return bar
+		}
+	}
+	return nil
+}
+
+// barFrom returns the bar that a record stands for; nil if there is none. rec may be nil.
+func (s *State) barFrom(rec *musterv1.AccessRecord) *musterv1.UnixBar {
+	if rec.GetGrant().GetUnixUser() == "" || rec.BarLifted || s.isValidIdentity(rec) {
+		return nil
+	}
+	return &musterv1.UnixBar{UnixUser: rec.Grant.UnixUser, Identity: rec.Name, Team: rec.Grant.Team, RevokedBy: rec.RevokedBy}
+}
+
+func whyBarred(bar *musterv1.UnixBar) string {
+	if bar.RevokedBy == "" {
+		return "the access of " + bar.Identity + " has expired"
+	}
+	return bar.Identity + " was revoked by " + bar.RevokedBy
+}
+
+// keepBar stores a bar, which may be nil, unless its Unix user has a stored one.
+func (s *State) keepBar(bar *musterv1.UnixBar) {
+	if bar == nil || !s.follows(hostsVouchForUsers) || s.access.bars.Len() >= maxBars {
+		return
+	}
+	if _, isStored := s.access.bars.Get(bar.UnixUser); !isStored {
+		s.putBar(bar)
+	}
+}
+
+// forgetIdentity drops the record of an identity that has ended.
+func (s *State) forgetIdentity(rec *musterv1.AccessRecord) {
+	s.keepBar(s.barFrom(rec))
+	s.dropAccess(rec)
+}
+
+// liftBar lets a Unix user log in again. user may be empty.
+func (s *State) liftBar(user string) {
+	if !s.follows(hostsVouchForUsers) {
+		return
+	}
+	s.dropBar(user)
+	for _, rec := range s.access.withUnixUser(user) {
+		if s.barFrom(rec) != nil {
+			s.updateAccess(rec, func(rec *musterv1.AccessRecord) { rec.BarLifted = true })
+		}
+	}
+}
+
+// forgetAllAccess drops all identities, browsers and group rules, since a thief of the lost secret
+// may have made them. It keeps the bars, which give no rights.
+func (s *State) forgetAllAccess() {
+	for _, rec := range s.access.byName.Values() {
+		s.keepBar(s.barFrom(rec))
+	}
+	emptied := newAccessTable()
+	emptied.bars = s.access.bars
+	s.access = emptied
+}
+
+// restoreLogins adds the group rules and the bars of a file to a cluster that is being rebuilt. A
+// present rule for the same group stays.
+func (s *State) restoreLogins(file *State) {
+	if !s.follows(hostsVouchForUsers) {
+		return
+	}
+	for _, rule := range file.access.groupRules.Values() {
+		if s.access.groupRule(rule.Group) == nil && s.access.groupRules.Len() < maxGroupRules {
+			s.putGroupRule(rule)
+		}
+	}
+	for _, bar := range file.access.bars.Values() {
+		s.keepBar(bar)
+	}
+}
