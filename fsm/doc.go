@@ -203,6 +203,8 @@
 //	rules_access_authorize.go          the rights that each request needs; proofs of members
 //	rules_access_identities.go         invitations, logins, Unix users and revocations
 //	rules_access_credential_expiry.go  lifetimes of credentials; sessions of browsers
+//	rules_access_unix_logins.go        group rules; the users for whom hosts vouch
+//	rules_access_unix_bars.go          an ended identity bars its Unix user
 //	rules_access_secrets.go            the secret, encrypted variables, private worlds
 //	rules_access_private_labels.go     the labels that a private world hides
 //	rules_access_environment_space.go  the bound on stored scripts and environments
@@ -221,6 +223,7 @@
 //	store_history.go            the records of forgotten jobs, and their indexes
 //	store_teams.go              the limits, allocations and usage of teams
 //	store_access.go             identities and browsers
+//	store_unix_logins.go        group rules and bars
 //	store_uploads.go            the records of archives
 //	store_events.go             the rings of events; backlogs of forgotten worlds
 //	store_requests.go           remembered answers
@@ -259,6 +262,7 @@
 //	view_usage.go               the usage of teams, and the survey of GPU samples
 //	view_output.go              which host has a run's output; when logs may go
 //	view_access.go              reads of credentials, ciphertexts and uploads
+//	view_unix_logins.go         the tokens of Unix logins; lists of rules and bars
 //	view_private.go             how answers conceal private worlds
 //	view_pool.go                what the leader's scheduler and queue read
 //	view_length.go              how long a world may keep its hosts

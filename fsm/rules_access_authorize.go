@@ -253,6 +253,10 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		)
 	case *musterv1.TakeRequest:
 		return s.permitTake(r, q)
+	case *musterv1.SetGroupRuleRequest:
+		return r.permitIf(!isAnonymous && r.IsAdmin(), "change a group rule", roleOperator)
+	case *musterv1.VouchRequest:
+		return r.permitVouch()
 	case *musterv1.OpenBrowserRequest:
 		return s.permitOpenBrowser(r, q)
 	case *musterv1.CloseBrowserRequest:

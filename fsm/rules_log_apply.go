@@ -302,6 +302,10 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applyInvite(c.Invite)
 	case *musterv1.Command_Take:
 		return s.applyTake(c.Take)
+	case *musterv1.Command_SetGroupRule:
+		return s.applySetGroupRule(c.SetGroupRule)
+	case *musterv1.Command_Vouch:
+		return s.applyVouch(c.Vouch)
 	case *musterv1.Command_OpenBrowser:
 		return s.applyOpenBrowser(c.OpenBrowser)
 	case *musterv1.Command_CloseBrowser:

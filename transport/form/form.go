@@ -121,6 +121,13 @@ func Check(m proto.Message) error {
 		return write(m, m.GetMeta())
 	case *musterv1.TakeRequest, *musterv1.OpenBrowserRequest:
 		return maxBytes("request", proto.Size(m), maxText)
+	case *musterv1.SetGroupRuleRequest:
+		if m.GetGroup() == "" { // without a field of version 7, the request would reach the log of older rules
+			return Invalid("group", "name a Unix group")
+		}
+		return write(m, m.GetMeta())
+	case *musterv1.VouchRequest:
+		return cmp.Or(size(m), text("machine", m.GetMachine(), maxName))
 	case *musterv1.RevokeRequest:
 		return cmp.Or(write(m, m.GetMeta()), text("name", m.GetName(), maxName))
 	case *musterv1.SessionRequest:

@@ -54,6 +54,8 @@ func kindOf(request any) callKind {
 		*musterv1.ListRequest, *musterv1.LogsRequest, *musterv1.DumpRequest, *musterv1.StatsRequest, *musterv1.RaftLogRequest,
 		*musterv1.ForecastJobRequest:
 		return kindRead
+	case *musterv1.VouchRequest: // only the first login of an identity writes
+		return kindRead
 	}
 	return kindWrite
 }

@@ -154,6 +154,10 @@ func subject(c *musterv1.Command) (text string, ok bool) {
 		text = name(b.Invite.Name) + ": " + fsm.RoleName(b.Invite.Grant.GetRole())
 	case *musterv1.Command_Take:
 		text = name(b.Take.Machine)
+	case *musterv1.Command_SetGroupRule:
+		text = name(b.SetGroupRule.Group)
+	case *musterv1.Command_Vouch:
+		text = name(b.Vouch.UnixUser)
 	case *musterv1.Command_Revoke:
 		text = name(b.Revoke.Name)
 	case *musterv1.Command_Secure:

@@ -98,6 +98,7 @@ func TestSummary_ShowsOnlyAllowedFields(t *testing.T) {
 		WorldSpec.world StopRequest.worlds RestartRequest.world DeleteWorldRequest.world SetTimeLimitRequest.world
 		SetPriorityRequest.name JobSpec.job ChangeJobRequest.job ExecRecord.world Reseal.world
 		TermStart.node TermStart.server_id NodeRecord.name SettingChange.name SetTeamRequest.team ScheduleHostRequest.host
+		SetGroupRuleRequest.group VouchRequest.unix_user
 		ScheduleHostRequest.hosts InviteRequest.name TakeRequest.machine RevokeRequest.name`), slices.Collect(maps.Keys(shown)),
 		"add a field here only if it is a name, which cannot contain a secret")
 }
