@@ -81,6 +81,8 @@ type leadership struct {
 	rollCall  rollCall      // belongs to watch
 	lateHosts atomic.Int64  // since the last check of the deadlines
 
+	forecaster forecaster
+
 	gpuSurvey  atomic.Pointer[fsm.GPUSurvey] // the last complete one
 	queueIndex atomic.Pointer[queueIndex]
 
@@ -100,6 +102,7 @@ func newLeadership(t Term, s *System) *leadership {
 	}
 	l.lastWork = l.lastSeal
 	l.pacer = newPacer()
+	l.forecaster.wanted = make(chan struct{}, 1)
 	l.leases = leases.NewTable()
 	l.stalls = stalls{ask: s.participants, news: make(chan struct{}, 1)}
 	l.collector = newCollector(s.state, t.Poke)
@@ -167,6 +170,7 @@ func (l *leadership) run() {
 	g.Go(func() error { l.pmi.Run(ctx); return nil })
 	if l.schedules {
 		g.Go(func() error { l.schedule(ctx); return nil })
+		g.Go(func() error { l.forecastOnDemand(ctx); return nil })
 		g.Go(func() error { l.followGPUs(ctx); return nil })
 		g.Go(func() error { l.followStalls(ctx); return nil })
 		g.Go(func() error { l.announceHangs(ctx); return nil })

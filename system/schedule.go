@@ -90,6 +90,13 @@ func (p *planner) publish(r *scheduler.Result, noted uint64) {
 	p.published.notify()
 }
 
+// changeCount returns the number of entries that have changed the pool.
+func (p *planner) changeCount() uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.noted
+}
+
 func (p *planner) latest() *scheduler.Result {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -31,14 +31,23 @@ type Stats struct {
 	Placed, Preempted uint64
 	// RefusedPlans is the number of decisions that the state has refused, since it had changed.
 	RefusedPlans uint64
+	// Forecasts is the number of forecasts of the queue. ForecastTime is how long they took together
+	// with those for jobs that were not submitted.
+	Forecasts    uint64
+	ForecastTime time.Duration
+	// ScoredForecasts counts the jobs whose first forecast was compared with their real start, and
+	// NearForecasts those for which it was within a factor of two, or ten minutes.
+	ScoredForecasts, NearForecasts uint64
 }
 
 // Stats returns the counters of this node.
 func (s *System) Stats() Stats {
+	scored, near := s.counts.forecastScore.totals()
 	return Stats{Expired: s.counts.expired.Load(), Held: s.counts.held.Load(), Uncharged: s.counts.uncharged(), Uploads: int(s.uploads.Load()),
 		Notified: s.counts.notified.Events.Load(), FailedPosts: s.counts.notified.Failures.Load(),
 		Plans: s.counts.plans.Load(), PlanTime: time.Duration(s.counts.planNs.Load()), Placed: s.counts.placed.Load(),
-		Preempted: s.counts.preempted.Load(), RefusedPlans: s.counts.refusedPlans.Load()}
+		Preempted: s.counts.preempted.Load(), RefusedPlans: s.counts.refusedPlans.Load(),
+		Forecasts: s.counts.forecasts.Load(), ForecastTime: s.counts.forecastBudget.total(), ScoredForecasts: scored, NearForecasts: near}
 }
 
 // counts are kept across terms.
@@ -48,6 +57,10 @@ type counts struct {
 
 	plans, placed, preempted, refusedPlans atomic.Uint64
 	planNs                                 atomic.Int64
+
+	forecasts      atomic.Uint64
+	forecastBudget cpuBudget
+	forecastScore  forecastScore
 
 	mu      sync.Mutex
 	earlier time.Duration // uncharged time of ended terms

@@ -66,6 +66,9 @@ func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*muster
 			job.Condition.Reason = why + "; " + job.Condition.Reason
 		}
 	}
+	if q.GetForecast() {
+		v.s.addForecastsToViews(ctx, q.GetPageToken(), resp.Jobs)
+	}
 	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	return resp, nil
 }
@@ -109,6 +112,9 @@ func (v *jobService) ListJobs(ctx context.Context, q *musterv1.ListJobsRequest) 
 		v.s.cfg.System.ExplainJobs(ctx, list.Queued)
 	}
 	resp := v.answerWithTrouble(ctx, q, list)
+	if q.GetForecast() {
+		v.s.addForecasts(ctx, q.GetPageToken(), resp.Jobs...)
+	}
 	if !q.GetBrief() {
 		v.s.addPulls(ctx, resp.Jobs...)
 		v.noteImpossibleJobs(resp.Jobs...)
@@ -138,6 +144,9 @@ func (v *jobService) FindJob(ctx context.Context, q *musterv1.FindJobRequest) (*
 	var queued uint64
 	if v.s.local(func(st *fsm.State) { queued = st.QueuedWorld(resp.Job) }); queued != 0 {
 		v.s.cfg.System.ExplainJobs(ctx, map[uint64]*musterv1.JobSummary{queued: resp.Job})
+	}
+	if q.GetForecast() {
+		v.s.addForecasts(ctx, "", resp.Job)
 	}
 	v.s.cfg.System.MarkTrouble(resp.Job)
 	v.s.addPulls(ctx, resp.Job)

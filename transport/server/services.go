@@ -170,6 +170,10 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 			resp.Notes = append(slices.DeleteFunc(resp.Notes, isVagueQueueNote), resp.QueueNote)
 		}
 	}
+	waits := resp.MissingPlaces > 0 || resp.World.GetCondition().GetStatus() == musterv1.Status_STATUS_PENDING
+	if q.GetForecast() && waits {
+		resp.Forecast = v.s.cfg.System.Forecasts(ctx, "")(resp.World.GetGeneration(), q.GetWorld())
+	}
 	resp.World.Trouble = v.s.cfg.System.TroubleOf(resp.World.World, resp.World.Generation)
 	if pull := v.s.pullOf(ctx, q.GetWorld(), resp.World.GetGeneration()); pull != nil {
 		resp.Notes = append(resp.Notes, "the job "+describePull(pull))

@@ -24,17 +24,22 @@ import (
 type overloadConfig struct {
 	binary, only string
 	queued       int
+	callers      int
 	duration     time.Duration
 }
 
 // floodTasks is the size of ann's array, and of the pool.
 const floodTasks = 64
 
+// floodTimeLimit outlasts the benchmark, and gives the forecast the whole queue to work on.
+const floodTimeLimit = 2 * time.Hour
+
 func (cfg *overloadConfig) flags() *flag.FlagSet {
 	flags := flag.NewFlagSet("overload", flag.ExitOnError)
 	flags.StringVar(&cfg.binary, "binary", muster, "the binary of the servers")
 	flags.StringVar(&cfg.only, "only", "", "regular expression for the floods to measure, such as 'list team|etcd'")
 	flags.IntVar(&cfg.queued, "queued", 10_000, "number of waiting jobs")
+	flags.IntVar(&cfg.callers, "callers", 0, "number of callers; 0 for 1, 10 and 100 times as many as saturate the leader")
 	flags.DurationVar(&cfg.duration, "duration", 4*time.Second, "duration of each measurement")
 	return flags
 }
@@ -78,7 +83,7 @@ func (cfg *overloadConfig) run(ctx context.Context) error {
 		for _, kind := range floodKinds {
 			for _, source := range scene.sources {
 				if only.MatchString(kind.name + " " + source.name) {
-					err = errors.Join(err, scene.measure(ctx, kind.name, source, cfg.duration))
+					err = errors.Join(err, scene.measure(ctx, kind.name, source, cfg))
 				}
 			}
 		}
@@ -116,6 +121,10 @@ func newFloodScene(ctx context.Context, c *cluster.Cluster, queued int) (*floodS
 	stranger, strangerErr := invitePerson(ctx, c, "bob", "audio")
 	leader, leaderErr := c.Leader(ctx)
 	if err := errors.Join(annErr, colleagueErr, strangerErr, leaderErr); err != nil {
+		return nil, err
+	}
+	limits := &musterv1.TeamLimits{DefaultTimeNs: int64(floodTimeLimit)}
+	if _, err := c.Client.Cluster().SetTeam(ctx, &musterv1.SetTeamRequest{Team: "vision", Limits: limits}); err != nil {
 		return nil, err
 	}
 	passes, err := startTasks(ctx, c, ann)
@@ -173,23 +182,26 @@ func startTasks(ctx context.Context, c *cluster.Cluster, owner *script) (passes 
 }
 
 // measure prints the rows of one flood. It fails on an election, an expiry or a failed write.
-func (s *floodScene) measure(ctx context.Context, kind string, source floodSource, duration time.Duration) error {
+func (s *floodScene) measure(ctx context.Context, kind string, source floodSource, cfg *overloadConfig) error {
 	name, term := kind+" "+source.name, s.c.Term(ctx)
-	plan := flood.Plan{Kind: kind, Tokens: source.tokens, Duration: duration}
+	plan := flood.Plan{Kind: kind, Tokens: source.tokens, Duration: cfg.duration}
 	for _, server := range s.servers {
 		plan.Servers = append(plan.Servers, server.Address)
 	}
-	saturating, err := plan.Saturating(ctx)
-	if err != nil {
-		return err
+	counts := []int{cfg.callers}
+	if cfg.callers == 0 {
+		saturating, err := plan.Saturating(ctx)
+		if err != nil {
+			return err
+		}
+		counts = []int{saturating, 10 * saturating, 100 * saturating}
 	}
 	write := func(ctx context.Context) error { // it is logged each time, and needs no scheduler
 		spec := &musterv1.WorldSpec{World: "probe-" + source.name, Shape: &musterv1.Shape{Dims: []uint32{1}}}
 		_, err := source.writer.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: spec})
 		return err
 	}
-	for _, factor := range []int{1, 10, 100} {
-		plan.Callers = factor * saturating
+	for _, plan.Callers = range counts {
 		r, err := plan.Measure(ctx, write)
 		if err != nil {
 			return err

@@ -23,6 +23,7 @@ type script struct {
 	config client.Config
 	api    *client.Cluster
 	web    *http.Client
+	number int // of the connection
 }
 
 type floodKind struct {
@@ -38,6 +39,7 @@ var floodKinds = []floodKind{
 	{"list", reads((*client.Cluster).ListJobs, &musterv1.ListJobsRequest{})},
 	{"search", reads((*client.Cluster).ListJobs, &musterv1.ListJobsRequest{Patterns: []string{"*-final"}})},
 	{"queue", reads((*client.Cluster).Queue, &musterv1.QueueRequest{})},
+	{"forecast", (*script).forecast},
 	{"view", reads((*client.Cluster).ViewAll, &musterv1.ViewRequest{OmitProcs: true})},
 	{"one-job", reads((*client.Cluster).View, &musterv1.ViewRequest{Worlds: []string{floodedTask}})},
 	{"explain", reads((*client.Cluster).Explain, &musterv1.ExplainRequest{World: floodedTask})},
@@ -62,7 +64,7 @@ func reads[Q, A any](method func(*client.Cluster, context.Context, Q) (A, error)
 
 // connectFlood returns the call of a client that lasts as long as ctx.
 func connectFlood(ctx context.Context, p flood.Plan, number int) (flood.Call, error) {
-	s := &script{config: client.Config{Servers: p.Servers, Token: p.Tokens[number%len(p.Tokens)]}}
+	s := &script{number: number, config: client.Config{Servers: p.Servers, Token: p.Tokens[number%len(p.Tokens)]}}
 	conn, err := client.New(s.config)
 	if err != nil {
 		return nil, err
@@ -104,6 +106,18 @@ func (s *script) fetch(ctx context.Context, method, path, body string) error {
 		return fmt.Errorf("%s: %s", path, response.Status)
 	}
 	_, err = io.Copy(io.Discard, response.Body)
+	return err
+}
+
+// forecast lists the queue with forecasts. On every second connection, it makes a dry run instead.
+func (s *script) forecast(ctx context.Context) (err error) {
+	if s.number%2 == 0 {
+		_, err = s.api.Queue(ctx, &musterv1.QueueRequest{Forecast: true})
+		return err
+	}
+	spec := &musterv1.WorldSpec{World: "what-if", Shape: &musterv1.Shape{Dims: []uint32{1}}, Exec: &musterv1.Exec{Program: "true"}}
+	world := &musterv1.ForecastJobRequest_World{World: &musterv1.UpsertWorldRequest{Spec: spec}}
+	_, err = s.api.ForecastJob(ctx, &musterv1.ForecastJobRequest{Submission: world, Advise: true})
 	return err
 }
 

@@ -162,6 +162,14 @@ var ofScheduler = []metric{
 		"Worlds that were chosen for preemption while this node led.", value(func(s *Sample) uint64 { return s.Leader.Preempted })},
 	{"muster_scheduler_refusals_total", counter, nil,
 		"Decisions of the scheduler that the state refused.", value(func(s *Sample) uint64 { return s.Leader.RefusedPlans })},
+	{"muster_forecast_runs_total", counter, nil,
+		"Forecasts of the queue that this node has computed.", value(func(s *Sample) uint64 { return s.Leader.Forecasts })},
+	{"muster_forecast_seconds_total", counter, nil,
+		"Time that forecasts took, including those for dry runs.", value(func(s *Sample) float64 { return s.Leader.ForecastTime.Seconds() })},
+	{"muster_forecast_scored_total", counter, nil,
+		"Jobs whose first forecast was compared with their real start.", value(func(s *Sample) uint64 { return s.Leader.ScoredForecasts })},
+	{"muster_forecast_near_total", counter, nil,
+		"Scored jobs whose forecast was within a factor of two, or ten minutes.", value(func(s *Sample) uint64 { return s.Leader.NearForecasts })},
 }
 
 var ofSaves = []metric{

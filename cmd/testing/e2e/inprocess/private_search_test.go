@@ -29,7 +29,7 @@ import (
 // Each method is in one of these lists. Before you add one, see that requestFor makes it answer.
 var (
 	readingMethods = strings.Fields(`View Ranks WorldSupervision Logs Dump Stats Watch History ViewStop Hosts Explain Queue Usage Teams
-		Jobs Tasks RoleAddress ListJobs FindJob DownloadArchive Status RaftLog SaveState Tails`)
+		Jobs Tasks RoleAddress ListJobs FindJob ForecastJob DownloadArchive Status RaftLog SaveState Tails`)
 	otherMethods = strings.Fields(`UpsertWorld SubmitJob Exec Signal SetTimeLimit SetPriority Restart ChangeJob Stop DeleteWorld
 		Start ScheduleHost SetTeam Join Leave Session FindArchive UploadArchive HeldArchives CopyArchive ReadArchive CommitArchive
 		FindLeader RestoreState RegisterNode RejoinNode RemoveNode TransferLeader Set ReleaseAlarm

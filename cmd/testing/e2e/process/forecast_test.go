@@ -1,0 +1,66 @@
+package process
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"muster/cmd/testing/need"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// TestForecast_CommandsTellWhenJobsStart has a host with two slots, of which one is free.
+func TestForecast_CommandsTellWhenJobsStart(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	c := New(t, longLease...)
+	agent, _ := startHost(t, c, "a")
+	c.joined(agent)
+	const about = `about (\d{4}-\d\d-\d\d )?\d\d:\d\d`
+	submit := func(flags string) (out, notes string) {
+		code, out, notes := c.Muster(slices.Concat([]string{"submit"}, strings.Fields(flags), []string{"--", "sleep", "600"})...)
+		require.Zero(t, code, notes)
+		return out, notes
+	}
+	notesMatch := func(pattern string, args ...string) { // a busy machine may not finish a run in time
+		c.Eventually(pattern, func() bool {
+			code, _, notes := c.Muster(args...)
+			return code == 0 && regexp.MustCompile(pattern).MatchString(notes)
+		})
+	}
+	notesMatch(`muster: the job would start now\n`, "submit", "--dry-run", "--", "true")
+
+	_, notes := submit("--name first --time 1h")
+	require.NotContains(t, notes, "starts")
+	out, _ := submit("--name next --procs 2 --time 2h")
+	require.Equal(t, "next\n", out)
+	c.shows(`starts: `+about+` if all jobs use their whole time limit`, "explain", "next")
+	c.shows(`next .*starts `+about+`, by `, "jobs")
+
+	submit("--name last --procs 2 --time 1h --after-any next")
+	c.shows(`starts: `+about, "explain", "last")
+	var list musterv1.ListJobsResponse
+	require.NoError(t, protojson.Unmarshal([]byte(c.must("jobs", "last", "-o", "json")), &list))
+	require.WithinDuration(t, time.Now().Add(3*time.Hour), time.UnixMilli(list.Jobs[0].Forecast.GetLateUnixMs()), 15*time.Minute)
+
+	notesMatch(`muster: the job would start `+about+`.*\nmuster: with --time \d+m, it would start now\n`,
+		"submit", "--dry-run", "--time", "5h", "--", "true")
+	file := filepath.Join(t.TempDir(), "job.yaml")
+	require.NoError(t, os.WriteFile(file, []byte(`roles: {a: {time: 5h, command: ["true"]}, b: {time: 5h, command: ["true"]}}`), 0o600))
+	notesMatch(`muster: the job would start `+about, "submit", "--dry-run", "-f", file)
+	notesMatch(`warning: .*nowhere`, "submit", "--dry-run", "--after", "nowhere", "--", "true")
+	require.Len(t, strings.Split(strings.TrimSpace(c.must("jobs", "-o", "csv")), "\n"), 4, "a dry run creates no job")
+
+	notesMatch(`muster: job sweep-\d+ starts `+about, "submit", "--name", "sweep-%j", "--array", "0-1", "--procs", "2", "--time", "1m", "--", "true")
+
+	c.must("cancel", "first")
+	c.shows(`Live`, "explain", "next")
+	c.shows(`"scored": *1\b`, "queue", "-o", "json")
+}
