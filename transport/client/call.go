@@ -202,6 +202,7 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 		return a.error(nil)
 	case sent && Unrecognized(err) && a.unrecognized < maxUnrecognized:
 		a.unrecognized++
+		a.client.identity.doubtUnixLogin(err)
 		a.client.leader.setSuspect(a.address, true)
 		return a.wait(ctx, a.pause.take())
 	case sent && !rpcstatus.Transient(err),

@@ -23,10 +23,10 @@ type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
 
 // Config configures a Client.
 //
-// The credential is the first of CertFile, Token, TokenFile, Keys and SecretFile that is set. By
-// default it is the first of MUSTER_TOKEN, MUSTER_TOKEN_FILE, MUSTER_SECRET, MUSTER_SECRET_FILE,
-// the user's login for these servers, and the user's secret. So a program that a host has started
-// needs no configuration.
+// The credential is the first of CertFile, Token, TokenFile, Keys, SecretFile and UnixLogin that is
+// set. By default it is the first of MUSTER_TOKEN, MUSTER_TOKEN_FILE, MUSTER_SECRET,
+// MUSTER_SECRET_FILE, the user's login for these servers, the user's secret, and the Unix login. So
+// a program that a host has started needs no configuration.
 type Config struct {
 	// Servers are the addresses of at least one server: host:port, a host with the port 7380, a URL
 	// such as https://host:7380/, or a range such as node[1-3]. The client learns the others. If
@@ -52,6 +52,10 @@ type Config struct {
 	// Keys, or SecretFile, have the cluster's secret, which gives all rights.
 	Keys       *tlsconf.Keyring
 	SecretFile string
+	// UnixLogin selects the Unix login, for which the agent of this machine vouches. A program in a
+	// job sets it to act as its user, instead of with the rank's pass. A client with a Dial uses that
+	// login only if this is set.
+	UnixLogin bool
 	// Insecure allows connections without TLS, for an open cluster. So does MUSTER_INSECURE=1,
 	// or true.
 	Insecure bool
@@ -85,6 +89,7 @@ func (cfg Config) withDefaults() (Config, *identity, error) {
 	}
 	if len(cfg.Servers) == 0 {
 		cfg.Servers = identity.servers
+		cfg.RememberServers = cfg.RememberServers && identity.unix == nil // the agent knows the present ones
 	}
 	if len(cfg.Servers) == 0 {
 		return cfg, nil, ErrNoServers
@@ -136,6 +141,9 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	if login := identity.unixLogin(); login != nil {
+		go login.keepFresh(ctx)
+	}
 	return &Client{
 		servers: set, identity: identity, dial: cfg.Dial, logger: cfg.Logger,
 		created: time.Now(), suspended: machineSuspended, ctx: ctx, cancel: cancel,

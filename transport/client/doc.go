@@ -102,6 +102,7 @@
 //
 //	client.go, errors.go             the Client, its Config, and errors
 //	identity.go, login.go            credentials and TLS
+//	unix_login.go                    the tokens that the machine's agent provides
 //	servers.go, discover.go          the known servers and their connections
 //	standby.go                       connections that are kept for the next leader
 //	leader.go, successor.go          the search for the leader

@@ -77,6 +77,7 @@ func (e *resumingExec) run(present *execCall) error {
 		switch {
 		case errors.Is(err, io.EOF):
 			return io.EOF
+		case e.client.identity.doubtUnixLogin(err): // another token may help
 		case rpcstatus.Refusal(err) != nil && !rpcstatus.Transient(err), e.client.ctx.Err() != nil:
 			return execError(err)
 		}

@@ -22,19 +22,23 @@ type httpTransport struct{ client *Client }
 func (t httpTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	i := t.client.identity
 	conn, err := i.dialHTTP(request.Context(), t.client.dial, request.URL.Host)
+	token := ""
+	if _, isVerified := conn.(*tlsconf.Conn); isVerified {
+		token, err = i.bearer(request.Context())
+		if err != nil {
+			_ = conn.Close()
+		}
+	}
 	if err != nil {
 		if request.Body != nil {
 			_ = request.Body.Close()
 		}
 		return nil, err
 	}
-	i.mu.Lock()
-	token := i.token
-	i.mu.Unlock()
 	request = request.Clone(request.Context())
 	request.URL.Scheme = "http" // The connection has had its handshake.
-	if _, isVerified := conn.(*tlsconf.Conn); isVerified && token.Kind != "" {
-		request.Header.Set("Authorization", "Bearer "+token.Text())
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
 	}
 	once := &http.Transport{
 		DialContext:       func(context.Context, string, string) (net.Conn, error) { return conn, nil },

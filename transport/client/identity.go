@@ -35,6 +35,10 @@ type identity struct {
 	tls   tlsconf.Client
 	token tlsconf.Token
 	plain map[string]net.Conn // the last connection without TLS, by address
+	unix  *unixLogin          // replaces token; may be nil
+	// withoutUnix replaces tls if the servers turn out to be of another cluster than unix. It is nil
+	// once a server has been verified.
+	withoutUnix *tlsconf.Client
 }
 
 var errEmpty = errors.New("the file is empty")
@@ -45,7 +49,11 @@ func (cfg Config) identity() (i *identity, err error) {
 		insecure: cfg.Insecure || input.IsTrue(os.Getenv("MUSTER_INSECURE")),
 		plain:    map[string]net.Conn{},
 	}
-	if cfg.Keys == nil && cfg.CertFile+cfg.Token+cfg.TokenFile+cfg.SecretFile == "" {
+	namesCredential := cfg.Keys != nil || cfg.CertFile+cfg.Token+cfg.TokenFile+cfg.SecretFile != ""
+	if cfg.UnixLogin && !namesCredential {
+		return i, i.useUnixLogin()
+	}
+	if !namesCredential {
 		cfg.Token, cfg.TokenFile = os.Getenv("MUSTER_TOKEN"), input.Path(os.Getenv("MUSTER_TOKEN_FILE"))
 		if cfg.TokenFile != "" && strings.HasPrefix(cfg.Token, string(tlsconf.KindPass)) {
 			cfg.Token = "" // every program has a pass, so the file is its own choice
@@ -67,6 +75,9 @@ func (cfg Config) identity() (i *identity, err error) {
 		i.useSecret(cfg.Keys)
 	case !i.insecure:
 		err = i.useFiles(cfg)
+		if err == nil && !i.hasTokenOrSecret() && cfg.Dial == nil {
+			err = i.useUnixLoginIfAny(cfg)
+		}
 	case !cfg.Insecure && os.Getenv("MUSTER_INSECURE") != "1":
 		// Earlier releases ignored the other words for true, so a secured cluster must still answer.
 		i.useFilesIfAny(cfg)
@@ -152,7 +163,11 @@ func (i *identity) useSecret(keys *tlsconf.Keyring) {
 
 // dial connects to a server for gRPC.
 func (i *identity) dial(ctx context.Context, dial dialFunc, address string) (net.Conn, error) {
-	conn, err := i.connect(ctx, dial, address, i.handshake())
+	handshake := i.handshake()
+	conn, err := i.connect(ctx, dial, address, handshake)
+	if Unrecognized(err) && i.afterRejection(ctx, handshake) {
+		conn, err = i.connect(ctx, dial, address, i.handshake())
+	}
 	if _, isSecured := conn.(*tlsconf.Conn); err == nil && !isSecured {
 		i.mu.Lock()
 		defer i.mu.Unlock()
@@ -211,6 +226,7 @@ func (i *identity) reread() {
 func (i *identity) follow(pin, successor tlsconf.Fingerprint) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	i.withoutUnix = nil
 	if pin == "" || pin == successor || pin != i.tls.Pin {
 		return
 	}
@@ -241,12 +257,24 @@ func (i *identity) renewPass(text string) {
 
 // GetRequestMetadata adds the token to a call, unless its connection is plain.
 func (i *identity) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if info, _ := credentials.RequestInfoFromContext(ctx); i.token.Kind == "" || info.AuthInfo != verified(true) {
+	if info, _ := credentials.RequestInfoFromContext(ctx); info.AuthInfo != verified(true) {
 		return nil, nil
 	}
-	return map[string]string{"authorization": "Bearer " + i.token.Text()}, nil
+	token, err := i.bearer(ctx)
+	if token == "" {
+		return nil, err
+	}
+	return map[string]string{"authorization": "Bearer " + token}, nil
+}
+
+// bearer returns the token for a verified server, or "" if the client has none.
+func (i *identity) bearer(ctx context.Context) (string, error) {
+	if login := i.unixLogin(); login != nil {
+		return login.get(ctx)
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.token.Text(), nil
 }
 
 func (*identity) RequireTransportSecurity() bool { return false }

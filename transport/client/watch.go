@@ -66,6 +66,10 @@ func (c *Cluster) Watch(ctx context.Context, req *musterv1.WatchRequest, each fu
 		if errors.As(err, &last) {
 			return last.err
 		}
+		if refusal := rpcstatus.Refusal(err); refusal.GetReason() == musterv1.Reason_REASON_INVALID || Denied(err) {
+			return &Error{Op: "watch", Refusal: refusal, causes: []error{err}}
+		}
+		c.client.identity.doubtUnixLogin(err)
 		if err := c.client.servers.rejection(); err != nil {
 			return &Error{Op: "watch", causes: []error{err}}
 		}
@@ -92,7 +96,7 @@ const (
 	maxStandstill = 5 * time.Second
 )
 
-// watch reads one stream and advances next.From. It returns a *final if another stream cannot help.
+// watch reads one stream and advances next.From. It returns a *final if each or an answer ends it.
 func (c *Cluster) watch(
 	ctx context.Context, address string, next *musterv1.WatchRequest, each func(*musterv1.WatchResponse) error,
 ) (received bool, err error) {
@@ -111,10 +115,6 @@ func (c *Cluster) watch(
 	defer silence.Stop()
 	for {
 		answer, err := stream.Recv()
-		refusal := rpcstatus.Refusal(err)
-		if refusal.GetReason() == musterv1.Reason_REASON_INVALID || Denied(err) {
-			return received, &final{err: &Error{Op: "watch", Refusal: refusal, causes: []error{err}}}
-		}
 		if err != nil {
 			return received, err
 		}

@@ -47,11 +47,11 @@ class Client:
     in MUSTER_SERVERS or in your login, and any others that earlier clients and commands have discovered through them.
 
     The credential is the first of cert (with key and ca), token, token_file, MUSTER_TOKEN,
-    MUSTER_TOKEN_FILE and the user's login. insecure allows an open cluster, as MUSTER_INSECURE=1
-    does. A call retries for timeout seconds, and then raises Unavailable.
+    MUSTER_TOKEN_FILE, the user's login and the Unix login. insecure allows an open cluster, as
+    MUSTER_INSECURE=1 does. A call retries for timeout seconds, and then raises Unavailable.
 
-    Inside a job, MUSTER_TOKEN contains the rank's pass. Calls that require more rights use the user's login, but only if
-    that login belongs to the job's owner.
+    Inside a job, MUSTER_TOKEN contains the rank's pass. Calls that require more rights use the user's login or Unix
+    login, but only if that login belongs to the job's owner.
 
     Times are seconds or a timedelta. Files, arguments and the values of variables may be Path objects.
 

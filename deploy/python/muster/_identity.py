@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import grpc
 
-from . import _input
+from . import _input, _unix_login
 from ._errors import ConfigError, Untrusted
 from ._input import config_path
 
@@ -150,11 +150,21 @@ def _secure(address: str, credentials: Any) -> Any:
     return grpc.secure_channel(address, credentials, [*_OPTIONS, ("grpc.ssl_target_name_override", _SERVER_NAME)])
 
 
+def _no_token(file: str) -> ConfigError:
+    return ConfigError(
+        f"cannot connect: there is no token in {file}, and Python cannot use the cluster's secret; "
+        "run 'muster login', or set MUSTER_TOKEN to the output of 'muster access add YOU --role operator --lasting'"
+    )
+
+
 class Identity:
     """The credential of a client, found in the order that Client describes."""
 
-    def __init__(self, servers: list[str], token: str, file: str, cert: str, key: str, ca: str, insecure: bool) -> None:
+    def __init__(
+        self, servers: list[str], token: str, file: str, cert: str, key: str, ca: str, insecure: bool, unix: bool = False,
+    ) -> None:
         self.login: Login | None = None
+        self.unix: _unix_login.UnixLogin | None = None  # it has the token, and login only describes the cluster
         self.is_of_rank = False  # the login is the pass in MUSTER_TOKEN, which the caller has not chosen
         self.pin = ""  # the fingerprint that servers must have
         self._authorities: dict[str, bytes] = {}  # anchors by fingerprint
@@ -163,6 +173,9 @@ class Identity:
         self._cert, self._key, self._ca, self._file = cert, key, ca, ""
         self._lock = threading.Lock()
         if cert:
+            return
+        if unix:
+            self._use_unix_login()
             return
         if not token and not file:
             token, file = os.environ.get("MUSTER_TOKEN", ""), _input.local_path(os.environ.get("MUSTER_TOKEN_FILE", ""))
@@ -181,15 +194,26 @@ class Identity:
         else:
             self._file = file or config_path("logins")
             logins = _logins(self._file) if file or os.path.exists(self._file) else []
+            if not logins and not file and _unix_login.is_offered():
+                self._use_unix_login()
+                return
             if not logins:
-                raise ConfigError(
-                    f"cannot connect: there is no token in {self._file}, and Python cannot use the cluster's secret; "
-                    "run 'muster login', or set MUSTER_TOKEN to the output of 'muster access add YOU --role operator --lasting'"
-                )
+                raise _no_token(self._file)
             self.login = ([login for login in logins if set(split(login.servers)) & set(servers)] or logins)[-1]
             if _input.is_pipe(self._file):
                 self._file = ""  # it can be neither read again nor updated
         self.pin = self.login.fingerprint
+
+    def _use_unix_login(self) -> None:
+        self.unix, self._file = _unix_login.UnixLogin(), ""
+        self.login = Login(_unix_login.KIND, self.unix.fingerprint, "", ",".join(self.unix.servers))
+        self.pin = self.login.fingerprint
+
+    def token(self, timeout: float) -> str:
+        """Return the token for a verified server; empty if there is none."""
+        if self.unix:
+            return self.unix.token(timeout)
+        return self.login.token if self.login else ""
 
     def is_of_same_cluster(self, login: Login) -> bool:
         """Report whether the servers that this identity has reached have the authority of a login."""
@@ -203,6 +227,17 @@ class Identity:
             if ca and any(b"Muster cluster" in der for der in _certificates(ca.decode("latin-1"))):
                 return _secure(address, credentials), ""
             return grpc.secure_channel(address, credentials, _OPTIONS), ""
+        try:
+            return self._dial_pinned(address, timeout)
+        except Untrusted:
+            if not self.unix:
+                raise
+            self.unix.ask_for_fingerprint(timeout)
+            if not self._authorities and self.unix.fingerprint == self.pin and address not in self.unix.servers:
+                raise _no_token(config_path("logins")) from None  # the server is of another cluster than the agent
+        return self._dial_pinned(address, timeout)
+
+    def _dial_pinned(self, address: str, timeout: float) -> tuple[Any, str]:
         self._reread()
         if pin := self.pin:
             if authority := self._authorities.get(pin) or self._fetch(address, pin, timeout):
@@ -256,8 +291,11 @@ class Identity:
         self.login = new
 
     def _reread(self) -> None:
-        """Adopt the fingerprint that another process has stored after a rotation."""
+        """Adopt the fingerprint that another process has stored after a rotation, or that the agent has named."""
         with self._lock, contextlib.suppress(ConfigError):
+            if self.unix and self.login and self.login.fingerprint != self.unix.fingerprint:
+                self.login = self.login._replace(fingerprint=self.unix.fingerprint)
+                self.pin = self.login.fingerprint
             for login in _logins(self._file) if self._file else []:
                 if self.login and login.key == self.login.key and login.token != self.login.token:
                     self.login, self.pin = login, login.fingerprint

@@ -1,8 +1,8 @@
 """The credentials of a client inside a job.
 
-A rank has a pass, which joins as that rank and reads its own job. Other requests go out with the user's login, but only if
-the cluster confirms that it belongs to the job's owner: the account may be shared. Without such a login they go out with the
-pass, so a listing warns and a refusal names the remedies. A change is never sent with both.
+A rank has a pass, which joins as that rank and reads its own job. Other requests go out with the user's login or Unix login,
+but only if the cluster confirms that it belongs to the job's owner: the account may be shared. Without such a login they go out
+with the pass, so a listing warns and a refusal names the remedies. A change is never sent with both.
 
 cmd/internal/cli/base/pass.go does the same for commands.
 """
@@ -15,7 +15,7 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
-from . import api
+from . import _unix_login, api
 from ._errors import ConfigError, Denied, NotFound, Refused
 from ._identity import Identity, Login, user_logins
 from ._input import config_path
@@ -41,6 +41,8 @@ _NAMING_FIELD = {
     "WatchRequest": "worlds",
     "WorldSupervisionRequest": "world",
 }
+# It stands for the Unix login in a list of tokens.
+_UNIX_LOGIN = ""
 _ONLY_OWN_JOB = "this shows only what the pass of this rank may see, which is its own job"
 _REMEDY = "set MUSTER_TOKEN_FILE to a copy of the file muster/logins that 'muster login' wrote for you, or run this outside the job"
 
@@ -125,21 +127,28 @@ class RankTransport(Transport):
             logins, problem = user_logins(), ""
         except ConfigError as error:
             logins, problem = [], str(error)
-        if logins == self._tried:
+        has_unix_login = not self.identity._insecure and _unix_login.is_offered()  # its refusal may end at any time
+        if logins == self._tried and not has_unix_login:
             return None
         world = super().call(api.WhoAmIRequest(), timeout).grant.world
         views = super().call(api.ViewRequest(worlds=[world], omit_procs=True), timeout).worlds
         if not views:
             raise NotFound("cannot find the owner of this job: it has ended", api.REASON_NOT_FOUND)
         job = views[0]
-        for token in self._candidates(job.owner, logins):
-            candidate = Transport(self.servers(), Identity([], token, "", "", "", "", self.identity._insecure))
-            candidate.closed = self.closed
+        tokens = self._candidates(job.owner, logins)
+        if has_unix_login and job.unix_user and job.owner not in ("", "root"):
+            tokens.append(_UNIX_LOGIN)
+        for token in tokens:
             try:
+                identity = Identity([], token, "", "", "", "", self.identity._insecure, unix=token == _UNIX_LOGIN)
+                candidate = Transport(self.servers(), identity)
+                candidate.closed = self.closed
+                if identity.unix and identity.login and not self.identity.is_of_same_cluster(identity.login):
+                    continue
                 if _is_owner(candidate.call(api.WhoAmIRequest(), timeout), job):
                     self._tried, self._lack = None, ""
                     return candidate
-            except Refused as refused:
+            except (Refused, ConfigError) as refused:
                 problem = str(refused)
         self._tried, self._lack = logins, f"{_explain(job.owner, problem)}; {_REMEDY}"
         return None

@@ -20,6 +20,7 @@ from submitit.core import core, logger, utils
 
 import muster
 
+from . import _unix_login
 from ._input import config_path
 from ._submitit_task import EXIT_FINAL, MusterJobEnvironment
 
@@ -153,7 +154,8 @@ class MusterExecutor(core.Executor):
         try:
             may_submit = os.environ.get("MUSTER_TOKEN_FILE") or ("mt1-" in token if token else os.path.getsize(config_path("logins")))
         except OSError:
-            return -1
+            may_submit = False
+        may_submit = may_submit or (not token and _unix_login.is_offered())
         return 2 if may_submit and not shutil.which("srun") else -1
 
     @classmethod

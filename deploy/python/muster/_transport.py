@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError
 from . import _input, _version, api
 from ._errors import ConfigError, Denied, Error, NotFound, Refused, Unavailable, Untrusted
 from ._identity import Identity, split
+from ._unix_login import NoToken
 
 # The errors of one attempt.
 FAILURES = (grpc.RpcError, OSError, Untrusted)
@@ -76,6 +77,10 @@ class Failure:
             with contextlib.suppress(DecodeError):
                 for detail in api._Status.FromString(status).details:
                     Detail.FromString(detail).Unpack(self.refusal)
+        elif isinstance(cause, NoToken) and cause.is_final:
+            self.code, self.refusal = "UNAUTHENTICATED", api.Refusal(reason=api.REASON_UNKNOWN_CALLER, final=True)
+        elif isinstance(cause, NoToken):
+            self.refusal.reason = api.REASON_NOT_SERVING
         self.reason = self.refusal.reason
         self.denied = self.refusal.final or self.code == "PERMISSION_DENIED"
         self.transient = self.code in _TRANSIENT or self.reason in _BUSY
@@ -99,13 +104,13 @@ class Connection:
         self.channel, self.pin = transport.identity.dial(address, timeout)
         transport.identity.follow(address, self.pin, self.call(api.WhoAmIRequest(), timeout).authority, timeout)
 
-    def _metadata(self) -> list[tuple[str, str]]:
-        login = self._transport.identity.login
-        return [_version.METADATA, *([("authorization", "Bearer " + login.token)] if login and self.pin else [])]
+    def _metadata(self, timeout: float = FIRST_ATTEMPT) -> list[tuple[str, str]]:
+        token = self._transport.identity.token(min(timeout, FIRST_ATTEMPT)) if self.pin else ""
+        return [_version.METADATA, *([("authorization", "Bearer " + token)] if token else [])]
 
     def call(self, request: Any, timeout: float) -> Any:
         path, response = api._methods[type(request).__name__]
-        metadata = [*self._metadata(), (_SERVERS, ",".join(self._transport.present) or "-")]
+        metadata = [*self._metadata(timeout), (_SERVERS, ",".join(self._transport.present) or "-")]
         method = self.channel.unary_unary(path, None, response.FromString)
         answer, call = method.with_call(request.SerializeToString(), timeout, metadata)
         self._transport.read_trailer(call)
@@ -164,6 +169,8 @@ class Transport:
 
     def close(self) -> None:
         self.closed.set()
+        if self.identity.unix:
+            self.identity.unix.closed.set()
         self._connections = {}
 
     def for_request(self, request: Any, timeout: float) -> Transport:
@@ -225,6 +232,8 @@ class Transport:
             failure.text = f"{address}: {failure.text}"
         if failure.reason in (0, api.REASON_UNKNOWN_CALLER):
             self._connections.pop(address, None)
+        if failure.reason == api.REASON_UNKNOWN_CALLER and self.identity.unix:
+            self.identity.unix.doubt()
         return failure
 
     def find_leader(self, silent: str, timeout: float) -> None:

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"sync"
 	"time"
 
 	"muster/transport/client"
+	"muster/transport/loginsocket"
 	"muster/transport/tlsconf"
 )
 
@@ -57,6 +59,9 @@ func (c *Globals) hasSecret() bool {
 // `muster dev`: for a caller with a login or a secret, that would start another one.
 func (c *Globals) NoAnswerHint() string {
 	named, _ := c.ServerList()
+	if c.lacksLogin && c.hasSecret() && os.Getuid() != 0 && loginsocket.IsOffered() {
+		return "Your own secret takes precedence over your Unix login. To use this machine's cluster, remove " + tlsconf.UserSecretPath() + "."
+	}
 	usesLogin := len(named) == 0 && !c.lacksLogin
 	if !usesLogin && !c.hasSecret() {
 		return "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS."

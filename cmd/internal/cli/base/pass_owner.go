@@ -10,6 +10,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/input"
+	"muster/transport/loginsocket"
 	"muster/transport/tlsconf"
 )
 
@@ -37,9 +38,13 @@ func (r rank) findOwner(ctx context.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the owner of this job: %w", err)
 	}
-	candidates, problem := r.candidates(job.GetOwner())
+	candidates, problem := r.candidates(job)
 	for _, cfg := range candidates {
 		muster, err := r.c.NewClient(cfg)
+		if err != nil && cfg.UnixLogin {
+			problem = err.Error()
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -67,13 +72,13 @@ func viewWorld(ctx context.Context, cluster *client.Cluster, name string) (*must
 	return view.Worlds[0], nil
 }
 
-// candidates returns the credentials of this Unix account that may belong to owner, the latest
-// first. If a credential file cannot be used, problem is the reason.
-func (r rank) candidates(owner string) (all []client.Config, problem string) {
+// candidates returns the credentials of this Unix account that may belong to the owner of job: the
+// latest login first, and the Unix login last. If a file cannot be used, problem is the reason.
+func (r rank) candidates(job *musterv1.WorldView) (all []client.Config, problem string) {
 	cfg := r.c.Access
-	switch owner {
+	switch job.GetOwner() {
 	case "": // a caller without a credential has submitted the job, so the cluster was open
-		if !cfg.Insecure && !input.IsTrue(os.Getenv("MUSTER_INSECURE")) {
+		if !r.c.isInsecure() {
 			return nil, ""
 		}
 		cfg.Token = "none" // This overrides the pass. An insecure client ignores a malformed token.
@@ -91,13 +96,21 @@ func (r rank) candidates(owner string) (all []client.Config, problem string) {
 	}
 	logins, err := client.ReadLogins(client.LoginsPath())
 	if err != nil {
-		return nil, err.Error()
+		problem = err.Error()
 	}
 	for _, login := range slices.Backward(logins) {
 		cfg.Token = login.Token.Text()
 		all = append(all, cfg)
 	}
-	return all, ""
+	if job.GetUnixUser() != "" && !r.c.isInsecure() && loginsocket.IsOffered() {
+		cfg.Token, cfg.UnixLogin = "", true
+		all = append(all, cfg)
+	}
+	return all, problem
+}
+
+func (c *Globals) isInsecure() bool {
+	return c.Access.Insecure || input.IsTrue(os.Getenv("MUSTER_INSECURE"))
 }
 
 // isOwner reports whether the identity me owns job, which may be nil. The name of an identity can
