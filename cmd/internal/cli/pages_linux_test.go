@@ -155,6 +155,7 @@ func become(script string) error {
 		return err
 	}
 	environment := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") || strings.HasPrefix(v, "XDG_STATE_HOME=") })
+	environment = append(environment, need.NoUnixLogin)
 	// A second process, since the first of a namespace ignores signals that it does not handle.
 	return syscall.Exec(bash, []string{"bash", "-c", `bash -c "$1"; exit $?`, "bash", script}, environment)
 }

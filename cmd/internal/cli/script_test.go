@@ -77,7 +77,8 @@ func TestScripts(t *testing.T) {
 				"RUNES63": strings.Repeat("é", 63), "RUNES64": strings.Repeat("é", 64),
 				"VALUE4000": strings.Repeat("v", 4000), "VALUE4096": strings.Repeat("v", 4096),
 				"XDG_STATE_HOME": os.Getenv("XDG_STATE_HOME"), "XDG_CONFIG_HOME": filepath.Join(env.WorkDir, "config"),
-				"PATH": bin + string(os.PathListSeparator) + env.Getenv("PATH"),
+				"MUSTER_NO_UNIX_LOGIN": "1",
+				"PATH":                 bin + string(os.PathListSeparator) + env.Getenv("PATH"),
 			} {
 				env.Setenv(name, value)
 			}

@@ -1,6 +1,7 @@
 // Package host has no code. The packages below it make a machine a host of the pool:
 //
 //	agent        turns orders into processes, and takes them over after a crash; start here
+//	logins       vouches for the Unix users of the machine
 //	images       keeps the images of jobs, and their containers
 //	uploads      fetches and keeps the directories that were submitted with jobs
 //	scratch      gives each world a TMPDIR, and deletes its temporary files

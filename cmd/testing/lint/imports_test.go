@@ -114,6 +114,7 @@ var rules = []rule{
 
 	// None of these imports fsm or raftnode, so an agent contains no server.
 	hostPart("agent", host+"**", child+"puller", sys+"peer", sys+"proc", sys+"pythonpath", sys+"cgroup", child+"container", child+"mpirun", in+"slurm", child+"batchnode", child+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("logins", sys+"peer", "transport/client", "transport/loginsocket", "transport/rpcstatus"),
 	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("series", "system/output/bounds"),
@@ -127,7 +128,7 @@ var rules = []rule{
 	hostPart("cores", sys+"proc"),
 	hostPart("gpu", host+"hardware", host+"cores", "fsm/id"),
 	hostPart("hardware", sys+"proc"),
-	hostPart("images", child+"puller", host+"rankenv", child+"container", "transport/client", "transport/image", ociSpec, "tags.cncf.io/**"),
+	hostPart("images", child+"puller", host+"rankenv", child+"container", "transport/client", "transport/image", "transport/loginsocket", ociSpec, "tags.cncf.io/**"),
 	hostPart("machine", host+"collectives", sys+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host", in + "child", in + "sys"}},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
@@ -228,7 +229,7 @@ var rules = []rule{
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.
-	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/environ", "transport/input", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
+	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/environ", "transport/input", "transport/loginsocket", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
 	{packages: []string{"transport/archive"}, may: []string{"proto/muster/v1", "transport/input", "transport/smallfile", "github.com/klauspost/compress/gzip", "github.com/git-pkgs/gitignore", "std"}},
 	{
 		packages: []string{"transport/image"},
@@ -238,6 +239,7 @@ var rules = []rule{
 		},
 	},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
+	{packages: []string{"transport/loginsocket"}, may: []string{"transport/input", "std"}},
 	{packages: []string{"transport/version"}, may: []string{protobuf}},
 	{packages: []string{"transport/environ", "transport/input", "transport/smallfile"}, may: []string{"std"}},
 	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "transport/input", "transport/smallfile", "std"}},

@@ -20,7 +20,7 @@ var forUsers = []string{
 	"system/output", "system/output/bounds", "system/pmi", "system/route", "system/scheduler", "system/share", "system/webhook",
 	"transport/archive", "transport/client", "transport/environ", "transport/form", "transport/input", "transport/mux",
 	"transport/rpcstatus", "transport/server", "transport/session", "transport/smallfile", "transport/tlsconf",
-	"transport/tlsconf/tlsconftest", "transport/version", "transport/image",
+	"transport/tlsconf/tlsconftest", "transport/version", "transport/image", "transport/loginsocket",
 }
 
 // isPromised reports whether the next release would promise the exported names of a package.

@@ -40,6 +40,8 @@ type hostFlags struct {
 	labels        []string
 	takeOver      bool
 	noExec        bool
+	loginNode     bool
+	loginLifetime time.Duration
 	orphan        string
 	orphanTimeout time.Duration
 }
@@ -54,7 +56,7 @@ func HostFlags() (cmd *cobra.Command, check func() error) {
 	return cmd, func() error {
 		_, labelErr := parse.Labels("--label", f.labels)
 		_, orphanErr := f.parseOrphan()
-		return cmp.Or(f.checkOffer(cmd), f.checkWorlds(), f.checkHealth(), labelErr, orphanErr)
+		return cmp.Or(f.checkLoginNode(cmd), f.checkOffer(cmd), f.checkWorlds(), f.checkHealth(), labelErr, orphanErr)
 	}
 }
 
@@ -74,6 +76,9 @@ the agent replaces itself with the binary on disk.
 With --world, the agent exits when the specified worlds have ended. The exit code is 0 if they all
 completed or were stopped, and 1 if any of them failed.
 
+A root agent with --user also lets the Unix users of this machine log in, if 'muster access group'
+has a rule for them, and the agent has the cluster's secret or an identity with --logins.
+
 On SIGTERM or Ctrl-C, the agent stops its ranks before it exits. Press Ctrl-C twice to kill them
 immediately.`,
 		Example: `  muster host
@@ -83,8 +88,11 @@ immediately.`,
 		Args:    cobra.NoArgs,
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := f.checkOffer(cmd); err != nil {
+			if err := cmp.Or(f.checkLoginNode(cmd), f.checkOffer(cmd)); err != nil {
 				return err
+			}
+			if f.loginNode {
+				return f.runLoginNode(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 			}
 			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},
@@ -128,6 +136,9 @@ immediately.`,
 	flagdef.Labels(cmd, &f.labels, "label", nil, "label for this host, as key=value; may be repeated")
 	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take over this host's name even if another agent is still using it")
 	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "reject commands from 'muster exec'")
+	flagdef.Bool(cmd, &f.loginNode, "login-node", false, "only let this machine's Unix users log in; do not join the pool or run jobs")
+	flagdef.Duration(cmd, &f.loginLifetime, lifetimeFlag, 0, "")
+	_ = cmd.Flags().MarkHidden(lifetimeFlag)
 	flagdef.Bool(cmd, new(bool), inheritsFlag, false, "") // An upgrading agent probes for this flag.
 	_ = cmd.Flags().MarkHidden(inheritsFlag)
 	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
@@ -174,9 +185,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 		return err
 	}
 	defer state.Close()
-	endAwait := service.Await("waiting for a leader, to log in") // This averts systemd's start timeout.
-	muster, err := f.client(ctx, c, state.HasRanks(), in, log)
-	endAwait()
+	muster, err := f.awaitClient(ctx, c, service, state.HasRanks(), in, log)
 	if err != nil {
 		return err
 	}
@@ -200,6 +209,11 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	}
 	stopSupervising := service.Supervise(ctx, cfg.Logger, running.Status)
 	defer stopSupervising()
+	if cfg.User != nil && mayVouch(c) { // Without --user, programs could read the agent's credential.
+		loginsCtx, stopLogins := context.WithCancel(context.WithoutCancel(ctx)) // Ranks may submit during their grace period.
+		defer stopLogins()
+		go f.newLogins(muster, cfg.User, cfg.Logger).Run(loginsCtx)
+	}
 	go daemon.TuneGarbage(ctx, daemon.AgentGarbage)
 	if f.devices != "none" {
 		go reloadForNewGPUs(ctx, knownGPUs, running, hangups, cfg.Logger)

@@ -20,6 +20,7 @@ import (
 
 	"muster/cmd/internal/cli/admin"
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/parse"
@@ -29,6 +30,14 @@ import (
 	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
+
+// awaitClient calls client, and averts systemd's start timeout meanwhile.
+func (f *hostFlags) awaitClient(
+	ctx context.Context, c *base.Globals, service *daemon.Systemd, hasRanks bool, in io.Reader, log io.Writer,
+) (*client.Client, error) {
+	defer service.Await("waiting for a leader, to log in")()
+	return f.client(ctx, c, hasRanks, in, log)
+}
 
 // client returns the client of an agent. It prefers the token in the state directory, and uses
 // --login if that token is missing or refused. With neither, it uses the user's credential.

@@ -12,7 +12,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/daemon"
-	"muster/cmd/internal/host/agent"
 )
 
 // The upgrade of an agent.
@@ -40,9 +39,25 @@ func catchHangups(servesPool bool) chan os.Signal {
 	return hangups
 }
 
+// predecessor is what an upgrade needs of the running agent.
+type predecessor interface {
+	CheckHandover() error
+	Release()
+	Bequeath(isInherited func() bool) (variables []string, takeBack func())
+	GraceEnd() time.Duration
+}
+
+// noRanks is the predecessor on a login node, which has nothing to hand over.
+type noRanks struct{}
+
+func (noRanks) CheckHandover() error                    { return nil }
+func (noRanks) Release()                                {}
+func (noRanks) Bequeath(func() bool) ([]string, func()) { return nil, func() {} }
+func (noRanks) GraceEnd() time.Duration                 { return 0 }
+
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
 // the ranks. A SIGHUP that arrives during a shutdown causes no upgrade.
-func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
+func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running predecessor, service *daemon.Systemd, log hclog.Logger) {
 	binary, err := os.Executable() // This comes first, since a file that was replaced has no path.
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)

@@ -49,9 +49,11 @@ A host joins with an invitation from 'muster access add NAME --role host'. Copy 
 for a token, and then deletes /etc/muster/host.invitation. A host that has a valid token keeps it.
 
 Any flags of 'muster host' that follow -- become HOST_FLAGS in /etc/muster/host.env.
+With -- --login-node, users can log in on this machine, but it runs no jobs.
 You can repeat the command. It does not restart a running agent, since that would stop its jobs.`,
 		Example: `  muster setup host
   muster setup host pool.invitation -- --label partition=gpu --fence-gpus
+  muster setup host -- --login-node
   muster setup host --dry-run -- --label partition=gpu --check 'nvidia-smi -L'`,
 	}, r.setUp)
 }
@@ -161,8 +163,13 @@ func (r *hostRun) logIn(access client.Config, hasToken bool) error {
 	if answer.GetGrant().GetRole() != musterv1.Grant_ROLE_HOST {
 		r.c.Warn("the invitation was not created with --role host; revoke it, and repeat this command with the invitation of a host")
 	}
+	if r.isLoginNode() && !answer.GetGrant().GetLogins() {
+		r.c.Warn(fmt.Sprintf("users cannot log in here yet; on a server, run: muster access add %s --role host --logins", answer.GetName()))
+	}
 	return r.deleteInvitation()
 }
+
+func (r *hostRun) isLoginNode() bool { return r.agent.Flag("login-node").Value.String() == "true" }
 
 // invitation returns the text of the caller's invitation, or "" if there is none.
 func (r *hostRun) invitation() (string, error) {
@@ -205,6 +212,8 @@ func (r *hostRun) suggestNext(wasRunning, hasNewFlags bool) {
 		r.suggest("Drain this host, since a restart stops its jobs. Then apply the changes: systemctl restart %s", r.unit)
 	case wasRunning && r.hasNewToken:
 		r.suggest("Make the agent use its new token: systemctl reload %s", r.unit)
+	case r.isLoginNode():
+		r.suggest("As a member of a group that 'muster access group' lists, check the login: muster whoami")
 	default:
 		r.suggest("On a server, list the hosts: muster hosts")
 		// Without --cwd, the job would start in root's home directory, which its user cannot enter.

@@ -17,6 +17,7 @@ import (
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/loginsocket"
 )
 
 const (
@@ -210,7 +211,11 @@ func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err err
 	// Only the job's own mounts get this advice, since a user need not reach all of the host's mounts.
 	const remedy = "mount only paths that you can reach on each host"
 	named := slices.Concat(bindsOf(l.Mounts, ""), bindsOf(r.Image.GetMounts(), remedy))
-	binds, err := container.Binds(r.Needed, slices.Concat(r.Usual, []string{r.OutputDir}), named)
+	usual := slices.Concat(r.Usual, []string{r.OutputDir})
+	if loginsocket.IsOffered() { // The directory, since each new agent replaces the socket.
+		usual = append(usual, loginsocket.Dir)
+	}
+	binds, err := container.Binds(r.Needed, usual, named)
 	plan := container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks}
 	return plan, gpus.env, err
 }

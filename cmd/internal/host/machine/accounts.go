@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/user"
@@ -47,6 +48,8 @@ const (
 type User struct {
 	Name, Home string
 	syscall.Credential
+	// GroupNames is set only by AccountOfID.
+	GroupNames []string `json:"-"`
 }
 
 // IsOther reports whether u, which may be nil, differs from the user of this process.
@@ -90,6 +93,15 @@ func (c *Accounts) Known(name string) *User {
 		return one.user
 	}
 	return nil
+}
+
+// ForgetIfUnknown drops the lookup of a name that has found no user.
+func (c *Accounts) ForgetIfUnknown(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if one := c.byName[name]; one != nil && one.user == nil {
+		delete(c.byName, name)
+	}
 }
 
 // IsUsed reports whether any world has asked for a user.
@@ -263,16 +275,21 @@ func isDynamicUser(ctx context.Context, u *User) (bool, error) {
 	return false, fmt.Errorf("look up user %s in systemd: %w (getent: %w)", u.Name, ErrNoAnswer, cmp.Or(ctx.Err(), err))
 }
 
-// queryAccounts returns the output of a command, which gets none of the agent's credentials.
+// queryAccounts returns the output of a command.
 func queryAccounts(ctx context.Context, program string, args ...string) (string, error) {
 	var out ToolOutput
+	err := runQuery(ctx, &out, program, args...)
+	return string(out), err
+}
+
+// runQuery runs a command, which gets none of the agent's credentials.
+func runQuery(ctx context.Context, out io.Writer, program string, args ...string) error {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
 	cmd.Dir = "/"
-	cmd.Stdout = &out
+	cmd.Stdout = out
 	cmd.WaitDelay = time.Second
-	err := cmd.Run()
-	return string(out), err
+	return cmd.Run()
 }
 
 // newUser parses the ids of a user: its own, that of its group, and those of further groups.

@@ -77,7 +77,8 @@ func (p *peoplePool) host(t *testing.T, machine string, users []string, flags ..
 	require.NoError(t, os.WriteFile(filepath.Join(etc, "passwd"), []byte(passwd), 0o644))
 	require.NoError(t, os.WriteFile(filepath.Join(etc, "group"), []byte(group), 0o644))
 
-	const enter = `mount --bind "$0/passwd" /etc/passwd && mount --bind "$0/group" /etc/group && cd / && exec "$@"`
+	const enter = `mount --bind "$0/passwd" /etc/passwd && mount --bind "$0/group" /etc/group &&
+		{ test ! -d /run/muster || mount -t tmpfs none /run/muster; } && cd / && exec "$@"`
 	h := &peopleHost{&Program{prefix: []string{"unshare", "--mount", "sh", "-c", enter, etc}}, filepath.Join(p.homes, machine+".state")}
 	require.NoError(t, os.Mkdir(h.stateDir, 0o755))
 	h.prefix = slices.Concat(h.prefix, []string{"env"}, p.agentEnv)
