@@ -58,7 +58,7 @@ func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 	}
 	switch q := request.(type) {
 	case *musterv1.QueueRequest:
-		return dropForecast(&q.Forecast, rules)
+		return dropForecast(&q.Forecast, rules) || dropOverview(q, rules)
 	case *musterv1.ListJobsRequest:
 		return dropForecast(&q.Forecast, rules)
 	case *musterv1.FindJobRequest:
@@ -79,6 +79,16 @@ func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 				role.JobRestart, dropped = nil, true
 			}
 		}
+	}
+	return dropped
+}
+
+// dropOverview is dropUnasked for what `muster queue` shows beside the waiting worlds.
+func dropOverview(q *musterv1.QueueRequest, rules uint32) (dropped bool) {
+	since, _ := version.Needed(&musterv1.QueueRequest{Overview: true})
+	dropped = rules < since && (q.Overview || q.FoldArrays)
+	if dropped {
+		q.Overview, q.FoldArrays = false, false
 	}
 	return dropped
 }
