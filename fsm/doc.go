@@ -173,6 +173,7 @@
 //	rules_pool_preemption.go         victims, claims, saves, loans; jobs that give way
 //	rules_pool_priority.go           changing the priority of a world or job
 //	rules_pool_teams.go              the limits of teams on room and time
+//	rules_pool_user_allowances.go    more GPUs or priority for one user, until a date
 //	rules_pool_default_resources.go  the defaults of teams for CPUs and memory
 //	rules_pool_node_rates.go         how `again` renews those defaults for a batch job
 //	rules_pool_usage.go              how worlds are charged; the measured usage of a run
@@ -264,6 +265,7 @@
 //	view_access.go              reads of credentials, ciphertexts and uploads
 //	view_unix_logins.go         the tokens of Unix logins; lists of rules and bars
 //	view_private.go             how answers conceal private worlds
+//	view_visibility.go          what a team sees of the jobs of other teams
 //	view_pool.go                what the leader's scheduler and queue read
 //	view_length.go              how long a world may keep its hosts
 //	view_orders.go              the orders and notices that the leader delivers

@@ -248,8 +248,11 @@ func (g *generator) askForRoom(spec *musterv1.WorldSpec) {
 
 func (g *generator) seconds(from, n int) int64 { return int64(from+g.rng.IntN(n)) * int64(time.Second) }
 
-// limitCommand changes the limits of a team, a priority, or the time limit of a world.
+// limitCommand changes the limits of a team, an allowance, a priority, or the time limit of a world.
 func (g *generator) limitCommand() *musterv1.Command {
+	if g.drawsAllowance() && g.rng.IntN(2) == 0 {
+		return g.allowanceCommand()
+	}
 	if g.rng.IntN(4) == 0 {
 		name := []string{g.poolName(), g.jobName()}[g.rng.IntN(2)]
 		if living := g.worlds(); len(living) > 0 && g.State.Number()%2 == 0 {

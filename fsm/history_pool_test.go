@@ -45,7 +45,7 @@ func (l *ledger) check(s *fsm.State, e *musterv1.Entry, a fsm.Applied, extreme b
 	}
 	if l.epoch == now.epoch {
 		err = cmp.Or(now.checkEffects(l, a.Effects.Pool), now.checkPlaces(l, s, e), now.checkVictims(l),
-			now.checkSizes(l), now.checkUsage(l), now.checkHostChoice(l))
+			now.checkSizes(l), now.checkUsage(l), now.checkHostChoice(l), now.checkAllowances(s, e))
 	}
 	*l = now
 	return err
@@ -112,7 +112,7 @@ func (l *ledger) checkPlaces(before *ledger, s *fsm.State, e *musterv1.Entry) er
 				return fmt.Errorf("world %s got a place on host %d, which has %+v left", w.Record.World, p.Host, left)
 			}
 		}
-		if err := l.checkTeam(s, w.Record, gained); err != nil {
+		if err := cmp.Or(l.checkTeam(s, w.Record, gained), l.checkOwner(s, w.Record, gained)); err != nil {
 			return err
 		}
 	}

@@ -371,7 +371,7 @@ func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1
 	return cmp.Or(
 		r.permitIf(r.hasRole(roleUser), "create world "+name, s.leastRoleToCreate()),
 		s.permitName(r, q),
-		r.permitIf(spec.GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator),
+		s.permitPriority(r, r.Team, r.owner(), spec.GetPriority()),
 	)
 }
 

@@ -221,7 +221,7 @@ func (s *State) checkScale(r *role, spec *musterv1.JobSpec, n uint32) *musterv1.
 		return refuseField(contradicts, field, cannot+"only %d of those are left, and it needs %d",
 			name, spec.Job, n, remaining, r.spec().GetMinReplicas())
 	case n > r.size:
-		return s.checkJobRoom(r.job.rec.Team, r.job.rec, spec)
+		return s.checkJobRoom(r.job.rec.Team, r.job.rec.Owner, r.job.rec, spec)
 	}
 	return nil
 }
@@ -270,7 +270,7 @@ func (s *State) retryTasks(j *job, logins []*musterv1.ImageLogin) (affected uint
 		return 0, out
 	}
 	if j.hasEnded() {
-		if out := s.checkJobRoom(j.rec.Team, j.rec, j.rec.Spec); out != nil {
+		if out := s.checkJobRoom(j.rec.Team, j.rec.Owner, j.rec, j.rec.Spec); out != nil {
 			return 0, out
 		}
 		s.jobs.removeEnded(j)
@@ -318,7 +318,7 @@ func (s *State) checkRetry(j *job) *musterv1.Outcome {
 				"cannot retry job %s: the cluster is open, or can no longer decrypt its variables; submit it again",
 				j.name())
 		}
-		if out := cmp.Or(s.checkPrivate(upsert.Spec), s.checkTeamLimits(j.rec.Team, upsert.Spec)); out != nil {
+		if out := cmp.Or(s.checkPrivate(upsert.Spec), s.checkTeamLimits(j.rec.Team, j.rec.Owner, upsert.Spec)); out != nil {
 			return out
 		}
 	}
@@ -352,7 +352,7 @@ func (s *State) runJobAgain(j *job, logins []*musterv1.ImageLogin) *musterv1.Out
 	spec, terms := s.jobSpecToRepeat(j), s.renewedTerms(j)
 	s.giveRolesDefaults(spec, j.rec.Team)
 	// If the job was submitted with a priority above 0, the caller needs the right to that.
-	if refusal := rights.permitPriorities(spec); refusal != nil {
+	if refusal := s.permitPriority(rights, j.rec.Team, j.rec.Owner, highestPriority(spec)); refusal != nil {
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}
 	}
 	if out := s.renewJobLogins(spec, j, logins); out != nil {
@@ -365,7 +365,7 @@ func (s *State) runJobAgain(j *job, logins []*musterv1.ImageLogin) *musterv1.Out
 	s.entry.rights.Team = j.rec.Team
 	defer func() { s.entry.rights = rights }()
 	awaited, failure, out := s.findDependencies(spec)
-	out = cmp.Or(out, s.checkRetry(j), s.checkJobNames(spec, j, true), s.checkJobRoom(j.rec.Team, nil, spec))
+	out = cmp.Or(out, s.checkRetry(j), s.checkJobNames(spec, j, true), s.checkJobRoom(j.rec.Team, j.rec.Owner, nil, spec))
 	if out != nil {
 		return out
 	}

@@ -158,6 +158,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		rec.OwnerSerial = jobRec.OwnerSerial
 		rec.Unprivileged = jobRec.Unprivileged
 		rec.Requeues = jobRec.Requeues
+		rec.PriorityByAllowance = jobRec.PriorityByAllowance
 		rec.Labels = labels
 		rec.ProcsPerHostChosen = procsPerHostChosen
 		rec.Gang = gang

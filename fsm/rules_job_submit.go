@@ -135,7 +135,7 @@ func (s *State) checkRoleAsWorld(spec *musterv1.JobSpec, role *musterv1.RoleSpec
 	}
 	// cmp.Or runs all its checks. So these come separately, because they rely on a valid shape.
 	_, invalidLabels := withLabels(u.Spec.World, nil, role.Labels)
-	return cmp.Or(invalidLabels, s.checkTeamLimits(team, u.Spec))
+	return cmp.Or(invalidLabels, s.checkTeamLimits(team, s.entry.rights.owner(), u.Spec))
 }
 
 // upsertOfRole returns the request that would create the first world of a role, with the time limit
@@ -196,7 +196,7 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	// Omits Roles, Primary, Array, Environment, AfterNamesakes.
 	awaited, failure, unknownDependency := s.findDependencies(&musterv1.JobSpec{Job: spec.Job, After: q.Spec.After})
 	nameIsTaken := s.checkJobNames(spec, replaced, q.ReplaceEnded)
-	lacksRoom := s.checkJobRoom(s.entry.rights.Team, nil, spec)
+	lacksRoom := s.checkJobRoom(s.entry.rights.Team, s.entry.rights.owner(), nil, spec)
 	lacksSpace := s.checkEnvironmentSpace(q.Spec.Environment)
 	if out := cmp.Or(unknownDependency, nameIsTaken, lacksRoom, lacksSpace); out != nil {
 		return out
@@ -250,6 +250,7 @@ func (s *State) createJob(
 		},
 	}
 	rec.AwaitsNamesakes = spec.AfterNamesakes
+	rec.PriorityByAllowance = s.restsOnAllowance(rec.Team, rec.Owner, highestPriority(spec))
 	if submitter := s.keptSubmitter(signed.Owner, signed.Totals.GetSubmitter()); submitter != "" {
 		rec.Totals.Submitter = submitter
 	}
@@ -429,7 +430,7 @@ const maxLivingTasks = 16 * MaxTasks
 // checkJobRoom refuses a job for which the tables or the limits of its team have no room. present
 // is the record of a job that is scaled or retried, and nil for a new job. Only the growth beyond a
 // living record needs room in the tables.
-func (s *State) checkJobRoom(team string, present *musterv1.JobRecord, spec *musterv1.JobSpec) *musterv1.Outcome {
+func (s *State) checkJobRoom(team, owner string, present *musterv1.JobRecord, spec *musterv1.JobSpec) *musterv1.Outcome {
 	more := footprintOfJob(&musterv1.JobRecord{Spec: spec}).plus(footprintOfJob(present), -1)
 	moreRanks := 0
 	for i, role := range spec.Roles {
@@ -442,7 +443,7 @@ func (s *State) checkJobRoom(team string, present *musterv1.JobRecord, spec *mus
 	if out := s.checkMoreTasks(more.tasks); out != nil {
 		return out
 	}
-	return cmp.Or(s.checkStages(team, spec), s.checkMoreWorlds(more.worlds), s.checkMemberShare(moreRanks))
+	return cmp.Or(s.checkStages(team, owner, spec), s.checkMoreWorlds(more.worlds), s.checkMemberShare(moreRanks))
 }
 
 // checkMoreTasks refuses more tasks if they exceed maxLivingTasks, or the share of the caller's
@@ -462,11 +463,11 @@ func (s *State) checkMoreTasks(more int) *musterv1.Outcome {
 
 // checkStages refuses a job whose roles must run together, if the limits of its team could never
 // allow that.
-func (s *State) checkStages(team string, spec *musterv1.JobSpec) *musterv1.Outcome {
+func (s *State) checkStages(team, owner string, spec *musterv1.JobSpec) *musterv1.Outcome {
 	stages := stagesOf(spec)
 	distinct := slices.Compact(slices.Sorted(slices.Values(stages)))
 	for _, stage := range distinct {
-		if out := s.checkRolesFit(team, spec, rolesRunningInStage(spec, stages, stage)); out != nil {
+		if out := s.checkRolesFit(team, owner, spec, rolesRunningInStage(spec, stages, stage)); out != nil {
 			return out
 		}
 	}
@@ -522,7 +523,7 @@ func rolesRunningInStage(spec *musterv1.JobSpec, stages []uint64, stage uint64) 
 // checkRolesFit refuses a set of roles whose replicas together exceed the limits of a team, even if
 // the team runs nothing else. Elastic worlds count with their least size. The refusal names the
 // roles up to the first one that no longer fits.
-func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64) *musterv1.Outcome {
+func (s *State) checkRolesFit(team, owner string, spec *musterv1.JobSpec, roles uint64) *musterv1.Outcome {
 	allocation := Holding{}.ByOwner(nil) // so that the limits for each user apply too
 	var names []string
 	for i, role := range spec.Roles {
@@ -530,8 +531,8 @@ func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64)
 			continue
 		}
 		names = append(names, role.Name)
-		// One record stands for all replicas. It has no owner, so all roles count for the same user.
-		rec := &musterv1.WorldRecord{Spec: role.World}
+		// One record stands for all replicas.
+		rec := &musterv1.WorldRecord{Spec: role.World, Owner: owner}
 		ranks := int(minSize(role.World)) * int(replicasOf(role))
 		need := roomOfRank(role.World).Times(ranks)
 		if limit := allocation.Exceeds(s.limitsOf(team), rec, need); limit != (Limit{}) {
@@ -573,15 +574,7 @@ func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv
 			return privateNameTaken("submit job", rec)
 		}
 	}
-	return r.permitPriorities(q.GetSpec())
-}
-
-// permitPriorities allows only an administrator to give a role a priority above 0.
-func (r Rights) permitPriorities(spec *musterv1.JobSpec) *musterv1.Refusal {
-	isUrgent := slices.ContainsFunc(spec.GetRoles(), func(role *musterv1.RoleSpec) bool {
-		return role.GetWorld().GetPriority() > 0
-	})
-	return r.permitIf(!isUrgent || r.IsAdmin(), "set a priority above 0", roleOperator)
+	return s.permitPriority(r, r.Team, r.owner(), highestPriority(q.GetSpec()))
 }
 
 // permitChangeJob refuses a caller that may not change a job. A caller that does not see the job

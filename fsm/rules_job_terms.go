@@ -27,7 +27,8 @@ import (
 //
 // For example, an administrator raises a priority from 0 to 9, and the owner lowers it to 5.
 // `again` takes 0, since the rest of a grant is no choice. The first row has an exception, too: if
-// a spec needs a time limit and its team no longer has a default, the former limit stays.
+// a spec needs a time limit and its team no longer has a default, the former limit stays. And in
+// the second row, a priority is at most what the owner's allowance covers today.
 //
 // Scripts: jobs_terms.txt and again_grants.txt.
 
@@ -142,10 +143,13 @@ func (s *State) noteChoice(w *world, choose func(*musterv1.WorldRecord_Submitted
 // rec is nil, or has no spec.
 func (s *State) specToRepeat(rec *musterv1.WorldRecord) *musterv1.WorldSpec {
 	spec := proto.CloneOf(rec.GetSpec())
-	if spec == nil || rec.Submitted == nil || !s.follows(againRepeatsSubmission) {
+	if spec == nil || !s.follows(againRepeatsSubmission) {
 		return spec
 	}
-	spec.Priority = rec.Submitted.Priority
+	spec.Priority = s.priorityToRepeat(rec.Team, rec.Owner, submittedOf(rec).Priority)
+	if rec.Submitted == nil {
+		return spec
+	}
 	spec.TimeLimitNs = rec.Submitted.TimeLimitNs
 	spec.Warn = rec.Submitted.Warn
 	spec.RequeueAtLimit = rec.Submitted.RequeueAtLimit
@@ -159,10 +163,10 @@ func (s *State) specToRepeat(rec *musterv1.WorldRecord) *musterv1.WorldSpec {
 	return spec
 }
 
-// chosenPriority returns the owner's choice after that owner has set a priority. An owner may lower
-// a granted priority, but what is left of the grant is no choice.
-func chosenPriority(chosen, set int32) int32 {
-	if set > max(chosen, 0) {
+// chosenPriority returns the owner's choice after that owner has replaced the present priority. An
+// owner may lower a granted priority, but what is left of the grant is no choice.
+func chosenPriority(chosen, present, set int32) int32 {
+	if set > max(chosen, 0) && set <= present {
 		return chosen
 	}
 	return set
@@ -174,23 +178,31 @@ func (s *State) notePriorityOfJob(j *job, priority int32) {
 	if !s.follows(againRepeatsSubmission) {
 		return
 	}
-	var submitted []int32
-	for _, role := range s.jobSpecToRepeat(j).Roles {
-		chosen := role.World.Priority
-		if !s.isGrant(j.asWorld()) {
-			chosen = chosenPriority(chosen, priority)
+	chosen := chosenPriorities(j)
+	if !s.isGrant(j.asWorld()) {
+		for i, r := range j.roles {
+			chosen[i] = chosenPriority(chosen[i], r.spec().World.Priority, priority)
 		}
-		submitted = append(submitted, chosen)
 	}
-	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.SubmittedPriorities = submitted })
+	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.SubmittedPriorities = chosen })
+}
+
+// chosenPriorities returns a new list with the owner's choice for each role of j.
+func chosenPriorities(j *job) []int32 {
+	chosen := make([]int32, len(j.rec.Spec.Roles))
+	for i, role := range j.rec.Spec.Roles {
+		chosen[i] = role.World.Priority
+	}
+	copy(chosen, j.rec.SubmittedPriorities)
+	return chosen
 }
 
 // jobSpecToRepeat returns a copy of the spec with which an ended job runs again.
 func (s *State) jobSpecToRepeat(j *job) *musterv1.JobSpec {
 	spec := proto.CloneOf(j.rec.Spec)
 	if s.follows(againRepeatsSubmission) {
-		for i, priority := range j.rec.SubmittedPriorities {
-			spec.Roles[i].World.Priority = priority
+		for i, priority := range chosenPriorities(j) {
+			spec.Roles[i].World.Priority = s.priorityToRepeat(j.rec.Team, j.rec.Owner, priority)
 		}
 	}
 	s.renewRatesOfRoles(spec, j.rec.Team)
@@ -206,5 +218,6 @@ func (s *State) renewEndedArray(j *job, rec *musterv1.JobRecord) {
 	if s.follows(againRepeatsSubmission) {
 		rec.Spec = s.jobSpecToRepeat(j)
 		rec.SubmittedPriorities = nil
+		rec.PriorityByAllowance = s.restsOnAllowance(rec.Team, rec.Owner, highestPriority(rec.Spec))
 	}
 }

@@ -175,6 +175,7 @@ func (s *State) advanceClusterClock(e *musterv1.Entry) {
 	s.dropOldArchives(beforeNs)
 	s.dropOldJobs()
 	s.dropOldHistory()
+	s.expireAllowances()
 }
 
 // applyCommands applies an entry's commands in order. If a command completes a restore, the later

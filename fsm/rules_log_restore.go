@@ -172,6 +172,7 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 	s.reviewAllowances()   // the file may have followed older rules
 	s.removeRevokedHosts() // the file may have hosts whose identities were revoked later
 	s.keepGPUVerdicts(presentHosts)
+	s.expireAllowances()
 
 	members := s.recs.len() - len(s.free)
 	out := &musterv1.Outcome{Body: &musterv1.Outcome_Restore{Restore: &musterv1.RestoreStateResponse{

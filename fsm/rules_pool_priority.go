@@ -17,7 +17,8 @@ import (
 //	a replica of a role     the request is refused, since the world waits and restarts with its job
 //
 // A caller that may change the world or job may lower its priority, or raise it up to 0. Only an
-// administrator may raise it above 0.
+// administrator may raise it above 0, or an owner within an allowance
+// (rules_pool_user_allowances.go).
 //
 // The scheduler uses the new priority from its next plan on. A preemption that was decided goes on,
 // since its victim could otherwise escape by changing its priority back and forth.
@@ -25,23 +26,25 @@ import (
 // The script is testdata/priority.txt.
 
 // permitSetPriority refuses a caller that may not change the world or job. It also refuses to raise
-// a priority above 0, unless the caller is an administrator.
+// a priority beyond what the caller may choose.
 func (s *State) permitSetPriority(r Rights, q *musterv1.SetPriorityRequest) *musterv1.Refusal {
 	priority := q.GetPriority()
 	var refusal *musterv1.Refusal
 	var raises bool
+	var rec *musterv1.WorldRecord
 	if j := s.jobToPrioritize(r, q); j != nil {
 		refusal = s.permitChangeJob(r, &musterv1.ChangeJobRequest{Job: j.name()})
 		raises = j.hasPriorityBelow(priority)
+		rec = j.asWorld()
 	} else {
 		refusal = s.permitChange(r, "update", q.GetName())
 		raises = s.worlds[q.GetName()].hasPriorityBelow(priority)
+		rec = s.latestRecord(q.GetName())
 	}
-	if refusal != nil {
+	if refusal != nil || !raises {
 		return refusal
 	}
-	needsAdmin := raises && priority > 0
-	return r.permitIf(!needsAdmin || r.IsAdmin(), "set a priority above 0", roleOperator)
+	return s.permitPriority(r, rec.GetTeam(), rec.GetOwner(), priority)
 }
 
 // jobToPrioritize returns the job that a request names, if the caller may read it. Otherwise it
@@ -103,6 +106,7 @@ func (s *State) prioritizeJob(j *job, q *musterv1.SetPriorityRequest) *musterv1.
 		return refuse(musterv1.Reason_REASON_FULL,
 			"cannot update job %s: its spec would be too large; submit a shorter one", q.Name)
 	}
+	s.noteAllowanceOfJob(j, q.Priority)
 	if !proto.Equal(spec, j.rec.Spec) {
 		s.notePriorityOfJob(j, q.Priority)
 		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Spec = spec })
@@ -110,6 +114,7 @@ func (s *State) prioritizeJob(j *job, q *musterv1.SetPriorityRequest) *musterv1.
 	}
 	// A task may have a priority of its own, even if the spec of the job has not changed.
 	for _, w := range j.worlds() {
+		s.noteAllowanceOfWorld(w, q.Priority)
 		s.setPriority(w, q.Priority)
 	}
 	s.noteOrderOfTasks(j.roles[0]) // an array has only this role
@@ -138,6 +143,7 @@ func (s *State) prioritizeWorld(w *world, q *musterv1.SetPriorityRequest) *muste
 	if out := checkGeneration(w.rec, q.Generation); out != nil {
 		return out
 	}
+	s.noteAllowanceOfWorld(w, q.Priority)
 	changed := s.setPriority(w, q.Priority)
 	if changed {
 		s.emitWorld(w, musterv1.Event_KIND_PRIORITY, describePriority(q))
@@ -147,21 +153,45 @@ func (s *State) prioritizeWorld(w *world, q *musterv1.SetPriorityRequest) *muste
 	return nil
 }
 
-// setPriority stores the priority of w, and reports whether it has changed.
+// noteAllowanceOfWorld is called before a request sets the priority of w. It notes whether that
+// priority will rest on an allowance.
+func (s *State) noteAllowanceOfWorld(w *world, priority int32) {
+	rests := s.restsOnAllowanceAfter(w.rec.PriorityByAllowance, w.rec.Spec.Priority, priority)
+	if rests != w.rec.PriorityByAllowance {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.PriorityByAllowance = rests })
+	}
+}
+
+// noteAllowanceOfJob is the same for the future worlds of j.
+func (s *State) noteAllowanceOfJob(j *job, priority int32) {
+	rests := slices.ContainsFunc(j.roles, func(r *role) bool {
+		return s.restsOnAllowanceAfter(j.rec.PriorityByAllowance, r.spec().World.Priority, priority)
+	})
+	if rests != j.rec.PriorityByAllowance {
+		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.PriorityByAllowance = rests })
+	}
+}
+
+// setPriority stores the priority of w and the owner's choice, and reports whether the priority has
+// changed.
 func (s *State) setPriority(w *world, priority int32) bool {
 	if w.rec.Spec.Priority == priority {
 		return false
 	}
 	s.noteChoice(w, func(chosen *musterv1.WorldRecord_Submitted) {
-		chosen.Priority = chosenPriority(chosen.Priority, priority)
+		chosen.Priority = chosenPriority(chosen.Priority, w.rec.Spec.Priority, priority)
 	})
+	s.storePriority(w, priority)
+	return true
+}
+
+func (s *State) storePriority(w *world, priority int32) {
 	// The index of waiting worlds is ordered by priority, so w leaves it during the change.
 	_, waits := s.pool.waiting.Delete(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Priority = priority })
 	if waits {
 		s.pool.waiting.Set(w)
 	}
-	return true
 }
 
 // describePriority returns the text of the event about a new priority.

@@ -27,6 +27,8 @@ import (
 //	gpus (the quota)    worlds that are not          worlds that are not preemptible;
 //	                    preemptible                  the others may borrow beyond it
 //
+// The allowance of a user replaces the first of these for a time (rules_pool_user_allowances.go).
+//
 // The limits on room apply when a world gets hosts, so a lower limit stops nothing that runs. A new
 // world is refused if it exceeds a limit all by itself (checkTeamLimits).
 //
@@ -45,7 +47,7 @@ const (
 	MaxWeight = 1_000_000
 )
 
-// applySetTeam changes or removes the limits of a team.
+// applySetTeam changes the limits of a team, or the allowance of one of its users.
 func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		switch {
@@ -57,33 +59,59 @@ func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 			return refuseVersion2()
 		case HasDefaultResources(q.GetLimits()) && !s.follows(teamsHaveDefaultResources):
 			return refuseVersion5()
+		case changesAllowance(q) && !s.follows(usersHaveAllowances):
+			return refuse(musterv1.Reason_REASON_UNSUPPORTED,
+				"allowances require rules of version 7; see 'muster cluster upgrade-check'")
 		}
-		present, exists := s.teams.Get(q.GetTeam())
-		rec, err := s.mergeTeam(present, q)
-		switch {
-		case err != nil:
-			return refuseField(musterv1.Reason_REASON_INVALID, "limits", "%v", err)
-		case q.GetRemove() && !exists:
-			return refuseField(musterv1.Reason_REASON_NOT_FOUND, "team",
-				"team %s has no limits: `muster team list` lists the teams", rec.Team)
-		case q.GetRemove():
-			s.dropTeam(present)
-			s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_SETTINGS, Text: "removed the limits of team " + rec.Team})
-		case !exists && s.teams.Len() >= maxTeams:
-			return refuse(musterv1.Reason_REASON_FULL, "%d teams have limits: remove some", s.teams.Len())
-		case !proto.Equal(rec, present):
-			s.putTeam(rec)
-			s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_SETTINGS, Text: "changed the limits of team " + rec.Team})
+		change := s.changeLimits
+		if changesAllowance(q) {
+			change = s.changeAllowance
+		}
+		hadAllowances := len(s.limitsOf(q.GetTeam()).GetAllowances()) > 0
+		if out := change(q); out != nil {
+			return out
+		}
+		if hadAllowances {
+			s.withdrawAllowedPriorities()
 		}
 		s.entry.effects.Pool.Rules = true
-		answer := &musterv1.SetTeamResponse{Team: s.viewTeam(rec.Team), Number: s.core.Number}
+		answer := &musterv1.SetTeamResponse{Team: s.viewTeam(q.GetTeam()), Number: s.core.Number}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_SetTeam{SetTeam: answer}}
 	})
+}
+
+// changeLimits changes or removes the limits of a team. It returns a refusal, or nil.
+func (s *State) changeLimits(q *musterv1.SetTeamRequest) *musterv1.Outcome {
+	present, exists := s.teams.Get(q.GetTeam())
+	rec, err := s.mergeTeam(present, q)
+	switch {
+	case err != nil:
+		return refuseField(musterv1.Reason_REASON_INVALID, "limits", "%v", err)
+	case q.GetRemove() && !exists:
+		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "team",
+			"team %s has no limits: `muster team list` lists the teams", rec.Team)
+	case q.GetRemove():
+		s.dropTeam(present)
+		s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_SETTINGS, Text: "removed the limits of team " + rec.Team})
+	case !exists && s.teams.Len() >= maxTeams:
+		return s.refuseMoreTeams()
+	case !proto.Equal(rec, present):
+		s.putTeam(rec)
+		s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_SETTINGS, Text: "changed the limits of team " + rec.Team})
+	}
+	return nil
+}
+
+func (s *State) refuseMoreTeams() *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_FULL, "%d teams have limits: remove some", s.teams.Len())
 }
 
 // mergeTeam returns the record that a team would have after a request. It first clears the limits
 // that the request resets, and then sets those that the request gives. present may be nil.
 func (s *State) mergeTeam(present *musterv1.TeamRecord, q *musterv1.SetTeamRequest) (*musterv1.TeamRecord, error) {
+	if len(q.GetLimits().GetAllowances()) > 0 {
+		return nil, errors.New("allowances cannot be set as limits: use the field allow")
+	}
 	limits := &musterv1.TeamLimits{}
 	proto.Merge(limits, present.GetLimits())
 	for _, name := range q.GetResetFields() {
@@ -101,6 +129,8 @@ func (s *State) mergeTeam(present *musterv1.TeamRecord, q *musterv1.SetTeamReque
 // rulesHaveTeamLimit reports whether a field of TeamLimits exists under the rules in force.
 func (s *State) rulesHaveTeamLimit(field string) bool {
 	switch {
+	case field == "allowances": // they end one by one
+		return false
 	case strings.HasSuffix(field, "_per_user"):
 		return s.follows(usersHaveLimits)
 	case field == "stop_idle_after_ns":
@@ -121,7 +151,7 @@ func checkTeamRecord(rec *musterv1.TeamRecord) error {
 	isBadTime := func(ns int64) bool { return ns != 0 && (ns < second || ns > year) }
 	isBelow := func(a, b *uint32) bool { return a != nil && b != nil && *a < *b }
 	switch {
-	case l == nil || !fits(rec, MaxName):
+	case l == nil || !fitsUserAllowances(l.Allowances) || !fits(rec, MaxName+len(l.Allowances)*2*MaxName):
 		return errBounds
 	case isBelow(l.MaxGpus, l.Gpus):
 		return fmt.Errorf("max-gpus %d is below gpus %d: the maximum includes the amount", *l.MaxGpus, *l.Gpus)
@@ -177,12 +207,12 @@ func (s *State) defaultTimeOfTeam(team string) int64 {
 	return cmp.Or(limits.GetDefaultTimeNs(), limits.GetMaxTimeNs())
 }
 
-// checkTeamLimits refuses a new world that its team could not start even if it ran nothing else. It
-// also refuses a time limit that the team does not allow.
-func (s *State) checkTeamLimits(team string, spec *musterv1.WorldSpec) *musterv1.Outcome {
+// checkTeamLimits refuses a new world of an owner that its team could not start even if it ran
+// nothing else. It also refuses a time limit that the team does not allow.
+func (s *State) checkTeamLimits(team, owner string, spec *musterv1.WorldSpec) *musterv1.Outcome {
 	need := roomOfRank(spec).Times(int(Size(spec)))
 	var idleTeam Holding
-	exceeded := idleTeam.Exceeds(s.limitsOf(team), &musterv1.WorldRecord{Spec: spec}, need)
+	exceeded := idleTeam.Exceeds(s.limitsOf(team), &musterv1.WorldRecord{Spec: spec, Owner: owner}, need)
 	if exceeded == (Limit{}) {
 		return s.checkTeamTime("spec.time_limit_ns", team, spec, spec.GetTimeLimitNs())
 	}
@@ -191,8 +221,11 @@ func (s *State) checkTeamLimits(team string, spec *musterv1.WorldSpec) *musterv1
 		needed = need.GPUs
 	}
 	remedy := "ask for fewer, or ask an administrator to run `muster team set`"
-	if exceeded.IsQuota {
+	switch {
+	case exceeded.IsQuota:
 		remedy = "add --preemptible to borrow, or ask for fewer"
+	case exceeded.AllowanceOf != "":
+		remedy = "ask for fewer, or ask an administrator to run `muster team allow`"
 	}
 	return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape",
 		"world %s could never start: it needs %s, and %s may hold %d; %s",
@@ -254,9 +287,7 @@ func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, m
 		return Limit{}
 	}
 	if LimitsUsers(limits) {
-		ofOwner := h.owners.of(w.Owner)
-		if l, ok := exceededRoomLimit(limits.MaxGpusPerUser, limits.MaxSlotsPerUser, ofOwner, more); ok {
-			l.PerUser = true
+		if l, ok := h.exceedsUserLimit(limits, w.Owner, more); ok {
 			return l
 		}
 	}
@@ -271,6 +302,20 @@ func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, m
 		return l
 	}
 	return Limit{}
+}
+
+// exceedsUserLimit returns the limit for each user that an owner would exceed with more room.
+func (h Holding) exceedsUserLimit(limits *musterv1.TeamLimits, owner string, more Room) (_ Limit, ok bool) {
+	gpus, allowanceOf := limits.MaxGpusPerUser, ""
+	if a := allowanceOfUser(limits, owner); a != nil && a.MaxGpus != nil {
+		gpus, allowanceOf = a.MaxGpus, owner
+	}
+	l, ok := exceededRoomLimit(gpus, limits.MaxSlotsPerUser, h.owners.of(owner), more)
+	l.PerUser = ok
+	if l.Unit == "GPU" {
+		l.AllowanceOf = allowanceOf
+	}
+	return l, ok
 }
 
 // exceededRoomLimit returns the first of two limits that an allocation would exceed with more room.
@@ -293,6 +338,9 @@ type Limit struct {
 	IsQuota bool   // preemptible worlds may exceed the limit
 	PerUser bool   // the limit applies to the worlds of each owner
 
+	// AllowanceOf is the owner whose allowance sets the limit; empty for a limit of the team.
+	AllowanceOf string
+
 	// IsAmount equals IsQuota in each limit that Exceeds returns.
 	//
 	// Deprecated: Use IsQuota.
@@ -301,6 +349,9 @@ type Limit struct {
 
 // Holder names those in a team to whom the limit applies.
 func (l Limit) Holder(team string) string {
+	if l.AllowanceOf != "" {
+		return l.AllowanceOf
+	}
 	if l.PerUser {
 		return "each user of team " + team
 	}
@@ -309,12 +360,12 @@ func (l Limit) Holder(team string) string {
 
 // The allocations of owners.
 
-// LimitsUsers reports whether limits, which may be nil, include one for each user.
+// LimitsUsers reports whether limits, which may be nil, include one for each user or for some.
 func LimitsUsers(l *musterv1.TeamLimits) bool {
 	if l == nil {
 		return false
 	}
-	return l.MaxGpusPerUser != nil || l.MaxSlotsPerUser != nil
+	return l.MaxGpusPerUser != nil || l.MaxSlotsPerUser != nil || len(l.Allowances) > 0
 }
 
 // Owned has the allocation of each owner, by team and then by owner. It has no entry that is zero.

@@ -319,7 +319,8 @@ func (s *State) checkWorldAdmission(team string, spec *musterv1.WorldSpec) *must
 	if spec.GetExec() == nil {
 		return nil
 	}
-	return cmp.Or(s.checkMemberShare(hostedRanks(spec)), s.checkTeamLimits(team, spec), s.checkUploadTeam(team, spec))
+	owner := s.entry.rights.owner()
+	return cmp.Or(s.checkMemberShare(hostedRanks(spec)), s.checkTeamLimits(team, owner, spec), s.checkUploadTeam(team, spec))
 }
 
 // createWorld adds a living world, and emits the event of its creation. spec is nil if the world
@@ -380,6 +381,7 @@ func (s *State) setWorldSpec(w *world, spec *musterv1.WorldSpec) {
 		if s.follows(usersOwnWorlds) {
 			s.entry.rights.setOwnerOf(rec)
 		}
+		rec.PriorityByAllowance = s.restsOnAllowance(rec.Team, rec.Owner, spec.Priority)
 		if s.follows(LeaderSchedules) {
 			slotsBringGPUs := s.core.Settings.GetUnrequestedDevices() == DevicesBySlot
 			rec.SlotGpus = slotsBringGPUs && takesGPUsOfSlots(spec)

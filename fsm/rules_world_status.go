@@ -73,6 +73,7 @@ func (s *State) settle() {
 		}
 		for _, w := range s.entry.touched {
 			s.settleWorld(w)
+			s.settlePriority(w)
 		}
 		for _, w := range s.entry.touched {
 			if !s.awaitsXid(w) {

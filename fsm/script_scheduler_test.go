@@ -31,6 +31,7 @@ import (
 //	team T [gpus=N max-gpus=N slots=N max-slots=N weight=N]
 //	       [default-time=1h max-time=1h reset=F remove]
 //	       [cpus-per-gpu=N memory-per-gpu=GIB memory-per-cpu=GIB]
+//	allow T USER [gpus=N priority=N for=1h remove]
 //	limit w 1h · due all
 //	upsert w [gpus=N cpus=N memory=GIB time=1h warn=5m preemptible distinct]
 //	upsert w [elastic=MIN:MAX grow-after=1m] · grow w [HOST …]
@@ -154,6 +155,14 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 	case "priority":
 		n, _ := strconv.ParseInt(args[1], 10, 32)
 		return &musterv1.SetPriorityRequest{Meta: s.meta(o), Name: args[0], Priority: int32(n), Generation: o.number("generation", 0)}
+	case "allow":
+		if o.has("remove") {
+			return &musterv1.SetTeamRequest{Meta: s.meta(o), Team: args[0], Disallow: args[1]}
+		}
+		priority, _ := strconv.ParseInt(o["priority"], 10, 32)
+		return &musterv1.SetTeamRequest{Meta: s.meta(o), Team: args[0], Allow: &musterv1.SetTeamRequest_Allow{
+			User: args[1], MaxGpus: o.given("gpus"), Priority: int32(priority), ForNs: o.duration("for"),
+		}}
 	case "team":
 		q := &musterv1.SetTeamRequest{Meta: s.meta(o), Team: args[0], ResetFields: list(o["reset"]), Remove: o.has("remove")}
 		if !q.Remove {

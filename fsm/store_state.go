@@ -40,6 +40,7 @@ type State struct {
 	// Teams.
 	teams            btree.Map[string, *musterv1.TeamRecord] // the teams that have limits, by name
 	allocationByTeam map[string]Holding                      // derived: each team's allocation, unless it is zero
+	allowanceEndMs   int64                                   // derived: caches earliestAllowanceEndMs; 0 if it is unknown
 	owned            Owned                                   // derived: each owner's allocation, by team
 	usage            []*musterv1.Usage                       // in the order of compareUsage
 

@@ -19,12 +19,14 @@ import (
 // putTeam stores the limits of a team.
 func (s *State) putTeam(rec *musterv1.TeamRecord) {
 	s.teams.Set(rec.Team, rec)
+	s.allowanceEndMs = 0
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Team{Team: rec}})
 }
 
 // dropTeam removes the limits of a team. rec is the stored record.
 func (s *State) dropTeam(rec *musterv1.TeamRecord) {
 	s.teams.Delete(rec.Team)
+	s.allowanceEndMs = 0
 	s.entry.digest.dropped("team", rec)
 }
 

@@ -47,10 +47,13 @@ var visibleFields = map[protoreflect.FullName][]protoreflect.Name{
 	"muster.v1.Bill.Amount":      {"ranks", "milli_cpus", "memory_bytes", "gpus"},
 	"muster.v1.Forecast":         {"start_unix_ms", "expected_unix_ms", "late_unix_ms", "age_ns"},
 	"muster.v1.QueuedWorld": {
-		"position", "generation", "owner", "team", "slots", "gpus",
+		"position", "generation", "job_generation", "is_job", "owner", "team", "slots", "gpus", "waiting_tasks",
 		"waited_ns", "reserved", "starts_by_unix_ms", "forecast", "obstacle", "shortage",
 	},
 	"muster.v1.HostedPlace": {"job_generation", "owner", "first_rank", "ranks", "devices"},
+	"muster.v1.TimelineBar": {
+		"kind", "left", "width", "bottom", "height", "generation", "is_job", "owner", "start_unix_ms", "end_unix_ms",
+	},
 }
 
 // Redact returns what other teams may see of a row that describes a job, such as a JobSummary, a
@@ -96,6 +99,18 @@ func keepVisibleFields(m protoreflect.Message) protoreflect.Message {
 
 // kindOfWait words the kind of reason for which a job waits.
 func kindOfWait(obstacle musterv1.JobSummary_Obstacle, shortage musterv1.JobSummary_Shortage) string {
+	switch obstacle {
+	case musterv1.JobSummary_OBSTACLE_HELD_BY_USER:
+		return "is held by its owner"
+	case musterv1.JobSummary_OBSTACLE_HELD_BY_ADMIN:
+		return "is held by an operator"
+	case musterv1.JobSummary_OBSTACLE_BEGIN_TIME:
+		return "waits for its begin time"
+	case musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT:
+		return "waits for other tasks of its array"
+	case musterv1.JobSummary_OBSTACLE_DEPENDENCY:
+		return "waits for another job"
+	}
 	switch shortage {
 	case musterv1.JobSummary_SHORTAGE_TEAM_GPUS, musterv1.JobSummary_SHORTAGE_TEAM_SLOTS:
 		return "waits because of its team's limit"
@@ -104,12 +119,8 @@ func kindOfWait(obstacle musterv1.JobSummary_Obstacle, shortage musterv1.JobSumm
 	case musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE:
 		return "waits for hosts or GPUs that are out of service"
 	}
-	switch obstacle {
-	case musterv1.JobSummary_OBSTACLE_DEPENDENCY:
-		return "waits for another job"
-	case musterv1.JobSummary_OBSTACLE_TURN:
+	if obstacle == musterv1.JobSummary_OBSTACLE_TURN {
 		return "waits for its turn"
-	default:
-		return "waits for resources"
 	}
+	return "waits for resources"
 }

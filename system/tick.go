@@ -49,7 +49,8 @@ func (l *leadership) tick() {
 	hasTimers := l.timers.Len() > 0
 	isDue := false
 	l.state.Read(func(s *fsm.State) {
-		needsClock := hasTimers || s.AccessExpires() || s.WallMs() > l.wallMs()
+		_, hasAllowances := s.NextAllowanceEnd()
+		needsClock := hasTimers || hasAllowances || s.AccessExpires() || s.WallMs() > l.wallMs()
 		mayWait := isQuiet && silence < l.idleInterval(s)
 		isDue = needsClock && !mayWait
 	})

@@ -102,7 +102,7 @@ func (p *pass) unpromotedByTier() (parts [][]Waiting) {
 }
 
 // isFair reports whether the fair order applies.
-func (p *Pool) isFair() bool { return len(p.limits) > 0 }
+func (p *Pool) isFair() bool { return p.hasLimits }
 
 // The queue is sorted by keys, since numbers sort several times faster than worlds. From its
 // highest bit down, a key has these parts:

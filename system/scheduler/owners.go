@@ -9,7 +9,8 @@ import (
 )
 
 // A team may limit the GPUs and slots of each of its users. team.refuses checks that limit with the
-// team's other limits.
+// team's other limits. The allowance of a user replaces that limit on GPUs, which fsm.Holding
+// applies.
 //
 // A world that waits for the limit of its owner keeps nothing from other users: no hosts, and no
 // room in the team. After reserve-after it keeps room from its owner's later worlds, since the
@@ -40,7 +41,9 @@ func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
 		t.ownerTeams = map[string]*team{}
 	}
 	// Omits 11 fields: only the limits per user apply here.
-	limits := &musterv1.TeamLimits{MaxGpusPerUser: t.limits.MaxGpusPerUser, MaxSlotsPerUser: t.limits.MaxSlotsPerUser}
+	limits := &musterv1.TeamLimits{
+		MaxGpusPerUser: t.limits.MaxGpusPerUser, MaxSlotsPerUser: t.limits.MaxSlotsPerUser, Allowances: t.limits.Allowances,
+	}
 	own := &team{limits: limits, held: t.held, isOfOwner: true}
 	t.ownerTeams[w.Record.Owner] = own
 	p.reserveInTeam(w, own, need, nil, true)
@@ -50,7 +53,10 @@ func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
 // verb, such as "it needs".
 func printUserLimit(w *world, l fsm.Limit, needs string, need int64) string {
 	name := "max-slots-per-user"
-	if l.Unit == "GPU" {
+	switch {
+	case l.AllowanceOf != "":
+		name = "allowance"
+	case l.Unit == "GPU":
 		name = "max-gpus-per-user"
 	}
 	text := fmt.Sprintf("%s holds %s, %s %d more", w.Record.Owner, plural(int(l.Held), l.Unit), needs, need)

@@ -307,9 +307,16 @@ type verdict struct {
 type kindKey struct {
 	kind         unique.Handle[kind]
 	missedDrains int
+	owner        string // set only if an allowance may decide which hosts are too large; see withinLimits
 }
 
-func (p *pass) kindOf(w *world) kindKey { return kindKey{w.kind, p.missedDrains(w)} }
+func (p *pass) kindOf(w *world) kindKey {
+	key := kindKey{kind: w.kind, missedDrains: p.missedDrains(w)}
+	if w.isWhole && len(p.limits[w.team].GetAllowances()) > 0 {
+		key.owner = w.Record.Owner
+	}
+	return key
+}
 
 // verdictOf returns the verdict for w. A world without a kind gets a new verdict at each call.
 func (p *pass) verdictOf(w *world) *verdict {

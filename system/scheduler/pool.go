@@ -34,6 +34,7 @@ type Pool struct {
 	topology    []string                        // the keys of that setting, the widest first
 	allowsLoans bool                            // the rules allow loans
 	limits      map[string]*musterv1.TeamLimits // by team
+	hasLimits   bool                            // some team has more than allowances
 
 	hosts   map[uint32]*host // by number
 	inOrder []*host          // by compareHosts
@@ -124,8 +125,10 @@ func (p *Pool) TakeChanged() bool {
 func (p *Pool) SetRules(settings *musterv1.Settings, teams []*musterv1.TeamRecord) {
 	p.changed = true
 	p.limits = map[string]*musterv1.TeamLimits{}
+	p.hasLimits = false
 	for _, t := range teams {
 		p.limits[t.Team] = t.Limits
+		p.hasLimits = p.hasLimits || !fsm.HasOnlyAllowances(t.Limits)
 	}
 	if proto.Equal(settings, p.settings) {
 		return

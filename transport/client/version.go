@@ -44,6 +44,9 @@ func versionedStream(
 // know them, and reports whether it has changed the request. Users need not ask for them, so they
 // must not cause a refusal.
 func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
+	if dropWithPool(request, rules) {
+		return true // the caller tries again
+	}
 	since, _ := version.Needed(&musterv1.WorldSpec{Ulimits: &musterv1.Ulimits{}})
 	drop := func(spec *musterv1.WorldSpec) {
 		if rules < since && spec.GetUlimits() != nil {

@@ -16,7 +16,7 @@ func Summaries(t *Buffer, answer *musterv1.ListJobsResponse, withOwners bool) {
 	rows := [][]string{{"JOB", "OWNER", "STATUS", "GPUS", "RANKS/TASKS", "RAN", "LIMIT", "WHERE OR WHY"}}
 	for _, job := range troubledFirst(answer.GetJobs()) {
 		rows = append(rows, []string{
-			job.Job, job.Owner, EnumText(job.Status, "STATUS_"), unlessZero(job.Gpus), partsText(job), ranText(job),
+			JobName(job.Job, job.Generation), job.Owner, EnumText(job.Status, "STATUS_"), unlessZero(job.Gpus), partsText(job), ranText(job),
 			LimitText(job.TimeLimitNs), whereOrWhy(job, answer.NowUnixMs),
 		})
 	}
@@ -87,7 +87,7 @@ func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 		var row []string
 		cells := []any{
 			j.Job, j.Generation, j.Owner, j.Team, EnumText(j.Status, "STATUS_"),
-			textIf(j.EndedUnixMs != 0, fmt.Sprint(j.ExitCode)), j.Ranks, j.Gpus,
+			textIf(j.EndedUnixMs != 0 && !j.Redacted, fmt.Sprint(j.ExitCode)), j.Ranks, j.Gpus,
 			j.Parts.GetWaiting(), j.Parts.GetRunning(), j.Parts.GetCompleted(), j.Parts.GetFailed(), j.Parts.GetStopped(),
 			at(j.SubmittedUnixMs), at(j.StartedUnixMs), at(j.EndedUnixMs),
 			j.RanNs / int64(time.Second), j.TimeLimitNs / int64(time.Second),

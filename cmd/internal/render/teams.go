@@ -3,6 +3,7 @@ package render
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -18,6 +19,22 @@ func Teams(t *Buffer, answer *musterv1.TeamsResponse) {
 		return
 	}
 	TeamTable(t, answer.GetTeams()...)
+	if slices.ContainsFunc(answer.Teams, func(team *musterv1.TeamView) bool { return len(team.GetLimits().GetAllowances()) > 0 }) {
+		t.Line("")
+		AllowanceTable(t, answer.Teams...)
+	}
+}
+
+// AllowanceTable writes a row for each allowance of some teams.
+func AllowanceTable(t *Buffer, teams ...*musterv1.TeamView) {
+	var rows [][]string
+	for _, team := range teams {
+		for _, a := range team.GetLimits().GetAllowances() {
+			until := UTCText(a.UntilUnixMs, time.RFC3339)
+			rows = append(rows, []string{team.Team, a.User, amountText(a.MaxGpus), fmt.Sprint(a.Priority), until})
+		}
+	}
+	t.Table("TEAM USER MAX-GPUS MAX-PRIORITY ALLOWED-UNTIL", rows)
 }
 
 // TeamTable writes a row for each team. The rarer limits have columns only if a team has some.

@@ -20,7 +20,7 @@ import (
 )
 
 func NewTeam(c *base.Globals) *cobra.Command {
-	return base.Group("team", "Manage team limits", newTeamSet(c), newTeamList(c), newTeamDelete(c))
+	return base.Group("team", "Manage team limits", newTeamSet(c), newTeamAllow(c), newTeamList(c), newTeamDelete(c))
 }
 
 // oneTeam accepts a single name of a team. The cluster checks its form.
@@ -172,7 +172,7 @@ func newTeamList(c *base.Globals) *cobra.Command {
 		Use:   "list",
 		Short: "List each team's limits and the resources it is using",
 		Long: `List each team's limits and the resources it is using. The row without a team name covers the jobs
-that do not belong to a team.`,
+that do not belong to a team. A second table lists the allowances of individual users, if any exist.`,
 		Example: "  muster team list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -187,8 +187,8 @@ func newTeamDelete(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "delete TEAM",
 		Short: "Delete all of a team's limits",
-		Long: `Delete all of a team's limits, and its weight. The team's identities, jobs and usage records are
-kept.`,
+		Long: `Delete all of a team's limits, its weight and its users' allowances. The team's identities, jobs
+and usage records are kept.`,
 		Example: "  muster team delete vision",
 		Args:    oneTeam,
 		RunE: func(cmd *cobra.Command, args []string) error {

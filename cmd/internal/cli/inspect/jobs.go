@@ -30,7 +30,7 @@ type jobsFlags struct {
 }
 
 func NewJobs(c *base.Globals) *cobra.Command {
-	f := &jobsFlags{request: &musterv1.ListJobsRequest{Forecast: true}}
+	f := &jobsFlags{request: &musterv1.ListJobsRequest{Forecast: true, WithPool: true}}
 	cmd := &cobra.Command{
 		Use:   "jobs [JOB | PATTERN …]",
 		Short: "List your jobs",
