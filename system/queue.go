@@ -3,11 +3,7 @@ package system
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"iter"
-	"slices"
-	"strconv"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -18,80 +14,6 @@ import (
 )
 
 // These requests need what only the leader's scheduler knows.
-
-// maxQueuePage bounds the worlds on a page of the queue.
-const maxQueuePage = 1000
-
-// Queue returns a page of the queue, as far as the caller may see it. Call it after a linearizable
-// read. from is the index at which the page begins.
-func (s *System) Queue(
-	ctx context.Context, rights fsm.Rights, q *musterv1.QueueRequest, from int,
-) (*musterv1.QueueResponse, error) {
-	l, err := s.admitted()
-	if err != nil {
-		return nil, err
-	}
-	plan, err := l.currentPlan(ctx)
-	wasCut := errors.Is(err, errNoPlan) && plan.Cut // a plan that was cut lacks only some reasons
-	if err != nil && !wasCut {
-		return nil, err
-	}
-	r := &musterv1.QueueResponse{Total: uint32(len(plan.Queue)), Fair: plan.Fair, NowUnixMs: l.wallMs()}
-	nowNs := l.clock.NowNs()
-	size := int(q.GetPageSize())
-	if size == 0 || size > maxQueuePage {
-		size = maxQueuePage
-	}
-	isByName := len(q.GetWorlds()) > 0
-	var page []int
-	for i := range l.askedPositions(plan, q.GetWorlds(), from) {
-		if !rights.Sees(plan.Queue[i].Record()) {
-			continue
-		}
-		if len(page) == size {
-			r.NextPageToken = strconv.Itoa(i)
-			break
-		}
-		page = append(page, i)
-	}
-	for _, i := range page {
-		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNotApplied, ctx.Err())
-		}
-		rec := plan.Queue[i].Record()
-		if isByName && rec.Owner == rights.Owner() {
-			l.attended.renew(rec.Generation)
-		}
-		r.Worlds = append(r.Worlds, plan.View(i, nowNs, r.NowUnixMs))
-	}
-	return r, nil
-}
-
-// askedPositions yields the indexes of a queue from one on, in order. With names, it visits only
-// the worlds that have them.
-func (l *leadership) askedPositions(plan *scheduler.Result, names []string, from int) iter.Seq[int] {
-	if len(names) == 0 {
-		return func(yield func(int) bool) {
-			for i := from; i < len(plan.Queue); i++ {
-				if !yield(i) {
-					return
-				}
-			}
-		}
-	}
-	index := l.indexQueue(plan)
-	var positions []int
-	l.state.Read(func(st *fsm.State) {
-		for _, name := range names {
-			i, isQueued := index.worlds[st.Generation(name)]
-			if isQueued && i >= from && plan.Queue[i].Record().World == name { // generations repeat after a restore
-				positions = append(positions, i)
-			}
-		}
-	})
-	slices.Sort(positions)
-	return slices.Values(slices.Compact(positions))
-}
 
 // Waiting sums up the queue by team; nil unless this node leads.
 func (s *System) Waiting() []scheduler.TeamQueue {

@@ -1,58 +1,113 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Queue lists the worlds that wait for hosts. named is true if the user asked for specific worlds.
-func Queue(t *Buffer, queue *musterv1.QueueResponse, named bool) {
+// maxNamedHolders keeps the list of the owners who have GPUs to one line.
+const maxNamedHolders = 8
+
+// QueueFilter tells how the rows of a queue were selected.
+type QueueFilter struct {
+	ByName  bool // the user has named jobs, whose tasks get a row each
+	ByOwner bool
+}
+
+// Queue lists the worlds that wait for hosts, and then the jobs that may not ask for hosts yet.
+func Queue(t *Buffer, queue *musterv1.QueueResponse, filter QueueFilter) {
+	if line := holdersText(queue.GetHolders()); line != "" {
+		t.Line("%s\n", line)
+	}
 	var rows [][]string
-	for _, w := range queue.GetWorlds() {
-		needs := Plural(w.GetSlots(), "slot")
-		if w.GetGpus() > 0 {
-			needs = Plural(w.GetGpus(), "GPU")
-		}
+	for _, w := range slices.Concat(queue.GetWorlds(), queue.GetDeferred()) {
+		isQueued := w.GetPosition() != 0
 		rows = append(rows, []string{
-			fmt.Sprint(w.GetPosition()), w.GetWorld(), w.GetOwner(), w.GetTeam(), needs, RoughText(w.GetWaitedNs()),
-			startsText(w.GetStartsByUnixMs(), time.UnixMilli(queue.GetNowUnixMs())), w.GetWhy(),
+			textIf(isQueued, fmt.Sprint(w.GetPosition())), queuedName(w, filter), w.GetOwner(), w.GetTeam(), needsText(w),
+			textIf(isQueued, RoughText(w.GetWaitedNs())),
+			StartText(w.GetForecast(), w.GetStartsByUnixMs(), queue.GetNowUnixMs()), w.GetWhy(),
 		})
 	}
+	isFiltered := filter != QueueFilter{}
 	switch {
 	case len(rows) > 0:
 		t.Table("# JOB OWNER TEAM NEEDS WAITED STARTS WHY", rows)
 	case queue.GetTotal() == 0:
 		t.Line("No job waits for hosts.")
-	case named:
+	case isFiltered:
 		t.Line("None of these jobs waits for hosts.")
 	default:
 		t.Line("No job of your team waits for hosts.")
 	}
-	if others := int(queue.GetTotal()) - len(rows); others > 0 && !named {
-		t.Line("\nThe queue also has %s of other teams.", Plural(uint32(others), "job"))
+	if notes := queueNotes(queue, isFiltered); notes != "" {
+		t.Line("\n%s", notes)
 	}
 }
 
-// startsText returns the latest start of a world in UTC, rounded up to a minute: "by 14:20". It
-// adds the date if the start is not today, and "UTC" if now is in another zone.
-func startsText(unixMs int64, now time.Time) string {
-	if unixMs == 0 {
+// holdersText says who has the GPUs, as in "22 of 24 GPUs in use: bob 8, erin 7, others 7". It is
+// empty if the pool has none, or the servers are too old to tell.
+func holdersText(pool *musterv1.GPUHolders) string {
+	if pool.GetGpus() == 0 {
 		return ""
 	}
-	at := time.UnixMilli(unixMs).Add(time.Minute - time.Millisecond).UTC()
-	layout := "by 15:04"
-	if !at.Truncate(day).Equal(now.Truncate(day)) {
-		layout = "by 2006-01-02 15:04"
+	var shares []string
+	others := pool.OthersGpus
+	for i, holder := range pool.Holders {
+		if i < maxNamedHolders {
+			shares = append(shares, fmt.Sprint(cmp.Or(OneLine(holder.Owner), "no owner"), " ", holder.Gpus))
+		} else {
+			others += holder.Gpus
+		}
 	}
-	if _, offset := now.Zone(); offset != 0 {
-		layout += " UTC"
+	if others > 0 {
+		shares = append(shares, fmt.Sprint("others ", others))
 	}
-	return at.Format(layout)
+	return joinGiven(": ", fmt.Sprintf("%d of %s in use", pool.UsedGpus, Plural(pool.Gpus, "GPU")), strings.Join(shares, ", "))
+}
+
+// queuedName returns the name of a row's world. A row that stands for the tasks of an array has the
+// name of the array and their number.
+func queuedName(w *musterv1.QueuedWorld, filter QueueFilter) string {
+	isOwnRowOfTask := filter.ByName && !w.GetIsJob()
+	if w.GetWaitingTasks() == 0 || isOwnRowOfTask {
+		return JobName(w.GetWorld(), cmp.Or(w.GetJobGeneration(), w.GetGeneration()))
+	}
+	return fmt.Sprintf("%s (%s)", JobName(w.Array, w.JobGeneration), Plural(w.WaitingTasks, "task"))
+}
+
+// needsText returns what a world needs, or one task of an array.
+func needsText(w *musterv1.QueuedWorld) string {
+	if w.GetGpus() > 0 {
+		return Plural(w.GetGpus(), "GPU")
+	}
+	return Plural(w.GetSlots(), "slot")
+}
+
+// queueNotes returns the lines on what the table lacks, and on how far its times can be trusted.
+func queueNotes(queue *musterv1.QueueResponse, isFiltered bool) string {
+	var notes []string
+	total := cmp.Or(queue.GetTotalFolded(), queue.GetTotal()) // older servers do not fold arrays
+	if others := int(total) - len(queue.GetWorlds()); others > 0 && !isFiltered {
+		notes = append(notes, fmt.Sprintf("The queue also has %s of other teams.", Plural(uint32(others), "job")))
+	}
+	if more := int(queue.GetTotalDeferred()) - len(queue.GetDeferred()); more > 0 {
+		notes = append(notes, fmt.Sprintf("Of the held or delayed jobs, %d are not listed; see `muster jobs`.", more))
+	}
+	hasForecast := func(w *musterv1.QueuedWorld) bool { return w.GetForecast() != nil }
+	if slices.ContainsFunc(queue.GetWorlds(), hasForecast) {
+		notes = append(notes, ScoreText(queue.GetForecastStatus()))
+	}
+	return joinGiven("\n", notes...)
 }
 
 // WaitText returns why a world waits and, if that is known, when it starts.
 func WaitText(w *musterv1.QueuedWorld, nowUnixMs int64) string {
-	return joinGiven("; ", OneLine(w.GetWhy()), startsByText(w.GetStartsByUnixMs(), nowUnixMs))
+	return joinGiven("; ", OneLine(w.GetWhy()), StartClause(w.GetForecast(), w.GetStartsByUnixMs(), nowUnixMs))
 }
+
+func startsText(unixMs int64, now time.Time) string { return "by " + clockText(unixMs, now) }

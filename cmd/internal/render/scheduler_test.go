@@ -28,9 +28,9 @@ func TestQueue(t *testing.T) {
 3  prep  -      -       1 slot   2d3h    -       no room
 
 The queue also has 1 job of other teams.
-`, written(func(t *Buffer) { Queue(t, queue, false) }))
+`, written(func(t *Buffer) { Queue(t, queue, QueueFilter{}) }))
 	queue.Worlds = nil
-	require.Equal(t, "None of these jobs waits for hosts.\n", written(func(t *Buffer) { Queue(t, queue, true) }))
+	require.Equal(t, "None of these jobs waits for hosts.\n", written(func(t *Buffer) { Queue(t, queue, QueueFilter{ByName: true}) }))
 }
 
 func TestStartsText(t *testing.T) {

@@ -25,10 +25,15 @@ func NewQueue(c *base.Globals) *cobra.Command {
 then by age. If any team has limits, the recent usage of teams and their users takes precedence over
 age.
 
-STARTS is the latest time (UTC) at which the job will start, based on the time limits of running
-jobs. A job further back in the queue can start first, as long as it does not delay that start.
+The first line says who has the GPUs. Jobs that are held, wait for their begin time, or have reached
+the limit of their array come last, without a position.
 
-To list the tasks of an array or the replicas of a job with roles, specify the job's name.`,
+In STARTS, "about" is a forecast (UTC), and not a promise. "by" is the latest start of a job with a
+reservation. A job further back in the queue can start first, as long as it does not delay that
+start.
+
+An array is one row, with the number of its waiting tasks and the needs of one task. To list the
+tasks that are next in line, specify the array's name. The JSON output always has a row for each.`,
 		Example: `  muster queue
   muster queue train -o json`,
 		Args: lookup.NamesOrNumbers,
@@ -41,15 +46,14 @@ To list the tasks of an array or the replicas of a job with roles, specify the j
 				if err != nil {
 					return nil, err
 				}
-				queue, err := readQueue(ctx, cluster, args)
+				queue, err := readQueue(ctx, cluster, args, !c.Printer(cmd).JSON)
 				if err == nil && owner != "" {
-					queue.Worlds = slices.DeleteFunc(queue.Worlds, func(w *musterv1.QueuedWorld) bool { return w.GetOwner() != owner })
+					keepOwner(queue, owner)
 				}
 				return queue, err
 			}
 			write := func(t *render.Buffer, a *musterv1.QueueResponse) {
-				isFiltered := len(args) > 0 || owners != base.OwnerFlags{}
-				render.Queue(t, a, isFiltered)
+				render.Queue(t, a, render.QueueFilter{ByName: len(args) > 0, ByOwner: owners != base.OwnerFlags{}})
 			}
 			return explainOldServers(cmd, base.Request(c, cmd, list, args, write))
 		},
@@ -58,14 +62,25 @@ To list the tasks of an array or the replicas of a job with roles, specify the j
 	return cmd
 }
 
+// keepOwner removes the rows of other owners.
+func keepOwner(queue *musterv1.QueueResponse, owner string) {
+	isOfOthers := func(w *musterv1.QueuedWorld) bool { return w.GetOwner() != owner }
+	queue.Worlds = slices.DeleteFunc(queue.Worlds, isOfOthers)
+	listed := len(queue.Deferred)
+	queue.Deferred = slices.DeleteFunc(queue.Deferred, isOfOthers)
+	queue.TotalDeferred -= uint32(listed - len(queue.Deferred))
+}
+
 // readQueue returns the waiting worlds of the jobs in args, or all waiting worlds if args is empty.
-func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*musterv1.QueueResponse, error) {
+func readQueue(ctx context.Context, cluster *client.Cluster, args []string, foldsArrays bool) (*musterv1.QueueResponse, error) {
 	const stale = false
 	names, err := lookup.FullNames(ctx, cluster, args, stale)
 	if err != nil {
 		return nil, err
 	}
-	queue, err := cluster.Queue(ctx, &musterv1.QueueRequest{Worlds: names})
+	queue, err := cluster.Queue(ctx, &musterv1.QueueRequest{
+		Worlds: names, Overview: true, FoldArrays: foldsArrays, Forecast: true, WithPool: len(names) == 0,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -78,12 +93,13 @@ func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*mu
 		names = append(names, lookup.LivingWorlds(job)...)
 	}
 	// Jobs can have more worlds than a request may name, so fetch the whole queue and filter it.
-	queue, err = cluster.Queue(ctx, &musterv1.QueueRequest{})
+	whole, err := cluster.Queue(ctx, &musterv1.QueueRequest{Overview: true, Forecast: true})
 	if err != nil {
 		return nil, err
 	}
 	slices.Sort(names)
-	queue.Worlds = slices.DeleteFunc(queue.Worlds, func(w *musterv1.QueuedWorld) bool {
+	queue.Total, queue.TotalFolded = whole.Total, whole.TotalFolded
+	queue.Worlds = slices.DeleteFunc(whole.Worlds, func(w *musterv1.QueuedWorld) bool {
 		_, isWanted := slices.BinarySearch(names, w.GetWorld())
 		return !isWanted
 	})

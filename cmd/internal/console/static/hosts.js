@@ -4,7 +4,7 @@ import { bar, button, card, chip, copy, dim, facts, filter, head, labels, link, 
 import { h } from "./preact.js";
 import { hostFilter, hosts, me, nameOf, status } from "./source.js";
 import { hostLink, option, route, worldLink } from "./state.js";
-import { RANK, bytes, capital, count, gpusOut, hostLook, plain, plural, processors, ranksText, since, timeText } from "./words.js";
+import { RANK, bytes, capital, count, gpusOut, hostLook, jobName, plain, plural, processors, ranksText, since, timeText } from "./words.js";
 
 /** GPUs run out before slots do, so a host that has some shows them. @param {Host} host */
 function load(host) {
@@ -39,15 +39,18 @@ const gpus = ({ name = "", gpus }) => gpus && card("GPUs", gpus.map(({ gpu: { de
       : outsider && "is used by a process outside Muster: " + plain(outsider), " ",
     me().mayScheduleHosts && (out || cordon) && button(`Return GPU ${device}…`, () => returnGPU(name, device)))));
 
+/** @param {NonNullable<Host["places"]>[0]} place */
+const jobOf = ({ world, jobGeneration }, rank = "") => world ? link(worldLink(world) + rank, nameOf(world)) : jobName(world, jobGeneration);
+
 /** @param {Host} host */
 function row(host) {
-  const owners = new Map(host.places?.map(place => [place.world, place.owner]));
+  const jobs = new Map(host.places?.map(place => [place.world ?? place.jobGeneration, place]));
   return h("tr", { key: host.name },
     h("td", null, link(hostLink(host.name), host.name)),
     h("td", { class: "text" }, state(hostLook(host)), " ", problem(host) && dim(problem(host))),
     h("td", { class: "num" }, load(host)),
     h("td", { class: "num ink failed" }, ownFailures(host) > 0 && plural(ownFailures(host), "failure")),
-    h("td", { class: "text" }, [...owners].map(([world, owner]) => [link(worldLink(world), nameOf(world)), owner && dim(` (${owner})`), " "])),
+    h("td", { class: "text" }, [...jobs.values()].map(place => [jobOf(place), place.owner && dim(` (${place.owner})`), " "])),
     h("td", { class: "labels" }, labels(host.labels?.slice(0, 4), "#/hosts")),
     h("td", { class: "num" }, cpus(host)),
     h("td", { class: "num" }, memory(host)),
@@ -66,7 +69,7 @@ function pool() {
       counts?.gpus && `${count(counts.usedGpus)} of ${plural(counts.gpus, "GPU")} in use. `,
       slots && `${count(usedSlots)} of ${plural(slots, "slot")} in use. `,
       Object.entries({ lost, cordoned, draining }).map(([word, n]) => n > 0 && h("b", null, `${count(n)} ${word}. `)),
-      waitingWorlds && plural(waitingWorlds, "job waits", "jobs wait") + " for hosts."),
+      waitingWorlds && h("a", { href: "#/queue" }, "Jobs are waiting for hosts.")),
     h("div", { class: "line" }, h("div", { class: "chips" }, chip("trouble", "", "All"), chip("trouble", "yes", "In trouble")), filter("Name or label=value")),
     !q.data ? pending(q)
       : list.length ? table("hosts", ["Host", "State", "In use", "Last 24 hours", "Jobs", "Labels", "CPUs requested", "Memory requested", "Memory used"], list.map(row))
@@ -104,8 +107,8 @@ function one(name) {
           closed !== "STATE_DRAINING" && button("Drain…", () => schedule(host, "drain"))))),
       h("div", { class: "stack" },
         gpus(host),
-        card("Jobs", host.places?.map(({ world, firstRank = 0, ranks = 0, devices, owner }) => h("p", { class: "item" },
-          link(worldLink(world) + "/" + firstRank, nameOf(world)), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", owned by ", owner),
+        card("Jobs", host.places?.map(({ firstRank = 0, ranks = 0, devices, owner, ...place }) => h("p", { class: "item" },
+          jobOf(place, "/" + firstRank), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", owned by ", owner),
           devices && dim(", GPUs ", devices.join(", ")))) ?? notes(["None."])),
         card("Failures that began here in the last 24 hours", host.failures?.map(f => h("p", { class: "item" },
           h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), nameOf(f.world)) : "Another team's job", " ", plain(f.text))).reverse() ?? notes(["None."])))),

@@ -2,9 +2,12 @@
 import { call } from "./api.js";
 import { bar, card, copy, dim, grid, head, link, notes, pending, prose, table } from "./parts.js";
 import { h } from "./preact.js";
-import { PAGE, hasLeader, me, nameOf, query, status } from "./source.js";
-import { ALL_JOBS, worldLink } from "./state.js";
-import { capital, count, duration, plural, teamName, timeText } from "./words.js";
+import { schedule } from "./schedule.js";
+import { PAGE, hasLeader, hasRules7, me, nameOf, query, status, withForecast, withPool } from "./source.js";
+import { ALL_JOBS, jobLink, worldLink } from "./state.js";
+import { capital, count, duration, jobName, plain, plural, startText, teamName } from "./words.js";
+
+const MAX_HOLDERS = 8;
 
 const hasOldRules = () => status().data?.state?.machineVersion === 1;
 
@@ -13,28 +16,50 @@ export const upgradeNote = q => q.error?.code === "unimplemented" &&
   "The cluster uses rules version 1, which has no queue, teams or usage. `muster status` shows what is blocking the upgrade. ";
 
 /** Only the leader has the queue. A new order causes no event, so it is polled. @param {string[]} worlds */
-const queue = (...worlds) => query("queue " + worlds, { on: e => Boolean(e.world), every: 5000, aside: worlds.length > 0 },
-  () => call("SystemService/Queue", { worlds, pageSize: PAGE }));
-
-/** @param {Queued} w */
-const starts = w => w.startsByUnixMs && "by " + timeText(w.startsByUnixMs);
+function queue(...worlds) {
+  const whole = hasRules7() && !worlds.length ? { overview: true, foldArrays: true, ...withPool() } : {};
+  const request = { worlds, pageSize: PAGE, ...withForecast(), ...whole };
+  return query("queue " + worlds, { args: request, on: e => Boolean(e.world || e.job), every: 5000, aside: worlds.length > 0 },
+    () => call("SystemService/Queue", request));
+}
 
 /** Returns the position of a waiting world and its reason, if they are known. @param {World} world */
-export function turn({ world = "", generation, trouble }) {
+export function turn({ world = "", generation, trouble, deferral }) {
+  if (deferral?.hold?.reason) return "Reason for the hold: " + plain(deferral.hold.reason);
   const answer = hasLeader() && !hasOldRules() ? queue(world).data : undefined, w = answer?.worlds?.find(w => w.generation === generation);
-  return w && [h("a", { href: "#/queue" }, `Position ${count(w.position)} of ${count(answer?.total)}`), starts(w) && ", starts " + starts(w),
+  return w && [h("a", { href: "#/queue" }, `Position ${count(w.position)} of ${count(answer?.total)}`), startText(w) && ", starts " + startText(w),
     w.why !== trouble?.text && h("p", null, prose(capital(w.why)))];
 }
 
+/** A row with tasks stands for an array. A row without a position waits outside the queue. @param {Queued} w */
+function rowName({ position, world, generation, array, jobGeneration, waitingTasks, isJob, redacted }) {
+  const name = redacted ? jobName("", jobGeneration ?? generation) : waitingTasks ? array : isJob ? world : nameOf(world);
+  const words = [dim(position ?? "–", " "), name, waitingTasks && dim(` (${plural(waitingTasks, "task")})`)];
+  return redacted ? h("span", { class: "mono" }, words) : link(waitingTasks || isJob ? jobLink(name) : worldLink(world), words);
+}
+
 /** @param {Queued} w */
-const row = w => h("tr", { key: w.generation },
-  h("td", null, link(worldLink(w.world), [dim(w.position, " "), nameOf(w.world)])),
-  h("td", null, w.gpus ? plural(w.gpus, "GPU") : plural(w.slots, "slot"), w.priority && dim(", priority ", w.priority)),
+const row = w => h("tr", { key: `${w.generation} ${w.obstacle}`, class: w.owner && w.owner === me().owner && "own" },
+  h("td", null, rowName(w)),
+  h("td", null, w.gpus ? plural(w.gpus, "GPU") : plural(w.slots, "slot"), (w.waitingTasks ?? 0) > 1 && " each", w.priority && dim(", priority ", w.priority)),
   h("td", { class: "name" }, w.owner),
   h("td", { class: "name" }, w.team),
-  h("td", { class: "num" }, duration(w.waitedNs)),
-  h("td", { class: "num" }, starts(w) || dim("–")),
-  h("td", { class: "reason" }, prose(w.why)));
+  h("td", { class: "num" }, w.position ? duration(w.waitedNs) : dim("–")),
+  h("td", { class: "num" }, startText(w) || dim("–")),
+  h("td", { class: "reason" }, prose(plain(w.why))));
+
+/** Says who has the GPUs. @param {Methods["SystemService/Queue"][1]["holders"]} pool */
+function holdersText({ gpus, usedGpus, holders = [], othersGpus = 0 } = {}) {
+  const others = holders.slice(MAX_HOLDERS).reduce((n, holder) => n + (holder.gpus ?? 0), othersGpus);
+  const shares = [...holders.slice(0, MAX_HOLDERS), ...others ? [{ owner: "others", gpus: others }] : []]
+    .map(share => `${share.owner || "no owner"} ${count(share.gpus)}`).join(", ");
+  return gpus && `${count(usedGpus)} of ${plural(gpus, "GPU")} in use${shares && ": "}${shares}. `;
+}
+
+/** Says how often recent forecasts were right. @param {Methods["SystemService/Queue"][1]["forecastStatus"]} score */
+const scoreText = ({ scored, near, showsLate } = {}) => scored &&
+  `Of the last ${plural(scored, "forecast")}, ${count(near)} came within a factor of two of the real wait`
+  + (showsLate ? ", so the times in the list assume that all jobs use their whole time limit." : ".");
 
 /** @param {number} [quota] @param {number} [most] @param {number} [perUser] */
 const share = (held = 0, quota, most, perUser) => h("span", { class: "num" },
@@ -63,15 +88,20 @@ function waiting() {
   const unknown = q ? upgradeNote(q) : "The queue order is unavailable because the cluster has no leader. ";
   if (!q || unknown) return head("Queue", prose(unknown || ""), h("a", { href: ALL_JOBS + "&status=STATUS_PENDING" }, "Show the pending jobs"));
   if (!q.data || q.error) return [head("Queue"), pending(q)];
-  const { worlds = [], total = 0, fair, nextPageToken } = q.data;
+  const { worlds = [], deferred = [], totalDeferred = 0, fair, nextPageToken, holders, forecastStatus } = q.data;
+  const total = q.data.totalFolded ?? q.data.total ?? 0, rows = [...worlds, ...deferred];
+  const hasMore = nextPageToken || totalDeferred > deferred.length, score = scoreText(forecastStatus);
   return [
     head(total ? plural(total, "job waits", "jobs wait") + " for hosts." : "No job waits for hosts.",
-      pool?.gpus && `${count(pool.usedGpus)} of ${plural(pool.gpus, "GPU")} in use. `,
+      holdersText(holders ?? { gpus: Number(pool?.gpus ?? 0), usedGpus: Number(pool?.usedGpus ?? 0) }),
       pool?.slots && `${count(pool.usedSlots)} of ${plural(pool.slots, "slot")} in use. `,
+      totalDeferred > 0 && `${plural(totalDeferred, "job is", "jobs are")} held or delayed. `,
       `Jobs are ordered by priority, then ${fair ? "recent usage, then " : ""}age.`),
-    worlds.length > 0 && table("queue", ["Job", "Needs", "Owner", "Team", "Waited", "Starts", "Why"], worlds.map(row)),
-    total > worlds.length && h("p", { class: "note" }, prose(nextPageToken ? "There are more jobs. `muster queue` lists them all."
+    hasRules7() && schedule(),
+    rows.length > 0 && table("queue", ["Job", "Needs", "Owner", "Team", "Waited", "Starts", "Why"], rows.map(row)),
+    (hasMore || total > worlds.length) && h("p", { class: "note" }, prose(hasMore ? "There are more jobs. `muster queue` lists them."
       : plural(total - worlds.length, "waiting job belongs", "waiting jobs belong") + " to other teams.")),
+    score && notes([score]),
   ];
 }
 

@@ -6,10 +6,10 @@ import { accountCard } from "./account.js";
 import { call, refusal } from "./api.js";
 import { bar, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, prose, state, table } from "./parts.js";
 import { h } from "./preact.js";
-import { PAGE, hasLeader, hostFilter, query, readWorlds, status } from "./source.js";
+import { PAGE, hasLeader, hostFilter, query, readWorlds, status, withForecast, withPool } from "./source.js";
 import { ALL_JOBS, jobLink, option, worldLink } from "./state.js";
 import {
-  SOLE_WORLD, STATUS, TROUBLE, bytes, count, duration, inUnits, isFinal, lookOf, plain, plural, since, timeText, unitOf,
+  SOLE_WORLD, STATUS, TROUBLE, bytes, count, duration, inUnits, isFinal, jobName, lookOf, plain, plural, since, startText, timeText, unitOf,
 } from "./words.js";
 
 /** @typedef {Methods["JobService/ListJobs"][0]} JobFilter */
@@ -47,15 +47,17 @@ export function whereOrWhy(job) {
   const text = parts ? told : told.replace(world + ": ", "").replaceAll(world, job.job ?? "");
   return prose([
     parts && partsText(parts),
-    job.startsByUnixMs && "starts by " + timeText(job.startsByUnixMs),
+    startText(job) && "starts " + startText(job),
     inUnits(unitOf(job), text),
+    job.deferral?.hold?.reason && "reason for the hold: " + plain(job.deferral.hold.reason),
     !job.trouble && job.step && "step " + count(job.step),
     !job.trouble && job.restarts && plural(job.restarts, "restart"),
   ].filter(Boolean).join("; "));
 }
 
 /** A later job may have the name of an ended one. @param {Summary} job */
-const linkOf = job => link((job.kind === "KIND_WORLD" ? worldLink : jobLink)(job.job, isFinal(job.status) ? job.generation : ""), job.job);
+const linkOf = job => job.redacted ? dim(jobName(job.job, job.generation))
+  : link((job.kind === "KIND_WORLD" ? worldLink : jobLink)(job.job, isFinal(job.status) ? job.generation : ""), job.job);
 
 /** @param {Summary} job */
 const row = job => h("tr", { key: job.generation, class: job.trouble && "needy" },
@@ -134,7 +136,9 @@ export function jobList() {
   const mine = !option("all"), { labels, nameContains } = hostFilter(option("q").trim());
   const days = DAYS.includes(option("days")) ? Number(option("days")) : 1;
   const statuses = STATUSES.filter(s => s === option("status"));
-  const request = { mine, labels, statuses, patterns: nameContains ? [`*${nameContains}*`] : [], endedWithinNs: String(days * 86_400e9) };
+  const request = {
+    mine, labels, statuses, patterns: nameContains ? [`*${nameContains}*`] : [], endedWithinNs: String(days * 86_400e9), ...withForecast(), ...withPool(),
+  };
   // Steps and the reasons of the scheduler cause no events, so the list is also polled.
   const q = query("jobs", { args: [request, hasLeader()], on: e => Boolean(e.job || e.world), every: 5000 }, () => read(request));
   const { list = [], more, partial } = q.data ?? {};
@@ -158,7 +162,7 @@ export function jobList() {
 
 /** Queries what a name means. @param {string} name @param {string} generation */
 export const findJob = (name, generation) => hasLeader()
-  ? query(`find ${name} ${generation}`, { every: 5000 }, () => call("JobService/FindJob", { name, generation: generation || "0" })) : null;
+  ? query(`find ${name} ${generation}`, { every: 5000 }, () => call("JobService/FindJob", { name, generation: generation || "0", ...withForecast() })) : null;
 
 /**
  * Shows a job or a task that has no page of its own, or else nothing.

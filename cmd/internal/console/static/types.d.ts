@@ -10,6 +10,7 @@ import type * as output from "api/output_pb";
 import type * as scheduler from "api/scheduler_pb";
 import type * as stats from "api/stats_pb";
 import type * as system from "api/system_pb";
+import type * as timeline from "api/timeline_pb";
 import type * as world from "api/world_pb";
 
 declare global {
@@ -21,6 +22,9 @@ declare global {
   type Summary = summary.JobSummaryJson;
   type Parts = summary.JobSummary_PartsJson;
   type Queued = scheduler.QueuedWorldJson;
+  type Timeline = timeline.TimelineJson;
+  type TimelineRow = timeline.Timeline_RowJson;
+  type TimelineBar = timeline.TimelineBarJson;
   type Usage = scheduler.UsageJson;
   type Account = account.TimeAccountJson;
   type Stats = stats.StatsResponseJson;

@@ -124,6 +124,18 @@ export function timeText(unixMs) {
   return (day === new Date(now()).toDateString() ? "" : day.slice(4, 11)) + date.toTimeString().slice(0, 8);
 }
 
+/** Formats a local time to the minute, rounded up. @param {Int} unixMs */
+export const clockText = unixMs => timeText(Math.ceil(Number(unixMs) / 60e3) * 60e3).slice(0, -3);
+
+/** A forecast says "about". Only a reservation is a promise, and says "by". @param {Queued | Summary} job */
+export function startText({ forecast, startsByUnixMs }) {
+  const about = forecast?.startUnixMs && Math.min(Number(forecast.startUnixMs), Number(startsByUnixMs ?? Infinity));
+  return [about && "about " + clockText(about), startsByUnixMs && "by " + clockText(startsByUnixMs)].filter(Boolean).join(", ");
+}
+
+/** The job of another team has no name, and is shown by its number. @param {string} [name] @param {Int} [generation] */
+export const jobName = (name, generation) => name || "#" + generation;
+
 /** @param {Int} n */
 export const count = (n = 0) => String(n).replace(/\B(?=(\d{3})+$)/g, ",");
 /** @param {Int} n @param {string} one */

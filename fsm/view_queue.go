@@ -1,0 +1,266 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// This file has what a listing of the queue shows beside the scheduler's order: who has the GPUs,
+// how many tasks each array has left, and the jobs that wait outside the queue.
+//
+// Only some waiting tasks of an array have a world. Each waiting task counts in one row:
+//
+//   - A task with a hold or a begin time counts in the deferred row for that obstacle. A task
+//     without a world has the deferral of its array.
+//   - All others count in the array's row in the queue. If the array has no task in the queue
+//     because of its limit, they get a deferred row instead.
+//
+// For example, an array has 1,000 waiting tasks, of which 64 have worlds and 2 are held. Its row in
+// the queue stands for 998 tasks, and a deferred row for 2.
+//
+// Test: TestQueueOverview in cmd/testing/e2e/inprocess.
+
+// maxGPUHolders bounds GPUHolders.holders.
+const maxGPUHolders = 100
+
+// QueueOverview is the state's part of the answer to a QueueRequest with `overview`.
+type QueueOverview struct {
+	Holders *musterv1.GPUHolders
+	// Deferred has the rows of QueueResponse.deferred, by generation.
+	Deferred []*musterv1.QueuedWorld
+	// QueuedTasks has the number of tasks for which an array's row in the queue stands, by the
+	// generation of the array.
+	QueuedTasks map[uint64]uint32
+}
+
+// overviewReader collects a QueueOverview for one caller.
+type overviewReader struct {
+	QueueOverview
+	rights    Rights
+	names     []string // sorted; empty = all
+	showsPool bool
+	gpus      map[string]uint32 // by owner
+}
+
+// QueueOverview reads the overview in short steps. It omits what appears meanwhile.
+func (read StepReader) QueueOverview(r Rights, q *musterv1.QueueRequest) (QueueOverview, error) {
+	o := &overviewReader{rights: r, names: slices.Sorted(slices.Values(q.GetWorlds())), gpus: map[string]uint32{}}
+	o.Holders, o.QueuedTasks = &musterv1.GPUHolders{}, map[uint64]uint32{}
+	collectWorlds := func(s *State) []uint64 {
+		o.showsPool = q.GetWithPool() && s.ShowsPoolTo(r)
+		return s.generations.Keys()
+	}
+	err := cmp.Or(
+		visitInSteps(read, collectWorlds, o.visitWorld),
+		visitInSteps(read, func(s *State) []uint64 { return unsortedKeys(s.jobs.byGeneration) }, o.visitJob),
+		visitInSteps(read, func(s *State) []uint32 { return unsortedKeys(s.pool.hosts) }, o.visitHost),
+	)
+	o.listHolders()
+	slices.SortStableFunc(o.Deferred, func(a, b *musterv1.QueuedWorld) int { return cmp.Compare(a.Generation, b.Generation) })
+	return o.QueueOverview, err
+}
+
+// visitHost counts the free GPUs that jobs could get. visitWorld counts those in use.
+func (o *overviewReader) visitHost(s *State, number uint32) (cost int) {
+	if h := s.hostAt(number); h != nil && h.isInService() && !h.isReserved() {
+		o.Holders.Gpus += uint32(max(h.unused().GPUs, 0))
+	}
+	return scanCost
+}
+
+func (o *overviewReader) visitWorld(s *State, generation uint64) (cost int) {
+	w := s.byGeneration[generation]
+	if w == nil {
+		return 1
+	}
+	rec, isSeen := w.rec, o.rights.Sees(w.rec)
+	if gpus := uint32(w.allocation.GPUs); gpus > 0 && !OnlyReserved(rec.Spec) {
+		o.Holders.Gpus += gpus
+		o.Holders.UsedGpus += gpus
+		if isSeen || o.showsPool {
+			o.gpus[rec.Owner] += gpus
+		}
+	}
+	isInRowOfJob := rec.Replica != nil && len(o.names) == 0
+	if !isKeptFromQueue(w) || isInRowOfJob || !o.selects(rec.World, isSeen) {
+		return scanCost
+	}
+	row := &musterv1.QueuedWorld{World: rec.World, Generation: generation, JobGeneration: rec.Replica.GetGeneration()}
+	row.Slots, row.Gpus = sizeOfSpec(rec.Spec)
+	o.addDeferred(row, rec, rec.Deferral, isSeen)
+	return summaryCost
+}
+
+// isKeptFromQueue reports whether w has no hosts, and may not ask for any.
+func isKeptFromQueue(w *world) bool {
+	isPending := w.rec.Condition.Status == musterv1.Status_STATUS_PENDING
+	return w.rec.Deferral != nil && isPending && w.places.Len() == 0
+}
+
+func (o *overviewReader) visitJob(s *State, generation uint64) (cost int) {
+	j := s.jobs.byGeneration[generation]
+	if j == nil || j.hasEnded() || (!j.isArray() && j.rec.Deferral == nil) {
+		return scanCost
+	}
+	isSeen := o.rights.seesJob(j.rec.Team, generation)
+	isSelected := o.selects(j.name(), isSeen)
+	if j.isArray() {
+		groups, queued := groupWaitingTasks(j)
+		o.QueuedTasks[generation] = queued
+		if isSelected {
+			o.addDeferredTasks(j, groups, isSeen)
+		}
+	} else if isSelected {
+		o.addDeferredRoles(j, isSeen)
+	}
+	return summaryCost + len(j.worlds())
+}
+
+// selects reports whether the answer may have a row for a name. A redacted row matches no name.
+func (o *overviewReader) selects(name string, isSeen bool) bool {
+	if len(o.names) == 0 {
+		return isSeen || o.showsPool
+	}
+	_, isNamed := slices.BinarySearch(o.names, name)
+	return isSeen && isNamed
+}
+
+// deferredTasks is the tasks of an array that have the same obstacle.
+type deferredTasks struct {
+	deferral *musterv1.Deferral // that of the first
+	count    uint32
+}
+
+// groupWaitingTasks divides the waiting tasks of an array among its rows.
+func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
+	add := func(d *musterv1.Deferral, count uint32) {
+		i := slices.IndexFunc(groups, func(g deferredTasks) bool { return obstacleOfRow(g.deferral) == obstacleOfRow(d) })
+		if i < 0 {
+			i, groups = len(groups), append(groups, deferredTasks{deferral: d})
+		}
+		groups[i].count += count
+	}
+	others := j.roles[0].countReplicas().Waiting
+	for _, w := range j.worlds() {
+		d := w.rec.Deferral
+		switch {
+		case w.rec.Deferral == nil && len(w.vacant) > 0:
+			queued++
+		case isKeptFromQueue(w) && (d.Hold != nil || d.BeginUnixMs != 0):
+			add(d, 1)
+		default:
+			continue
+		}
+		others -= min(others, 1)
+	}
+	switch {
+	case others == 0:
+	case j.rec.Deferral != nil:
+		add(j.rec.Deferral, others)
+	case queued > 0:
+		queued += others
+	case !j.awaitsOthers() && j.rec.Spec.Array.GetAtOnce() > 0:
+		add(&musterv1.Deferral{ByArray: true}, others)
+	}
+	return groups, queued
+}
+
+func (o *overviewReader) addDeferredTasks(j *job, groups []deferredTasks, isSeen bool) {
+	for _, g := range groups {
+		row := rowOfJob(j)
+		row.Array, row.WaitingTasks = j.name(), g.count
+		row.Slots, row.Gpus = sizeOfSpec(j.roles[0].spec().World)
+		o.addDeferred(row, j.asWorld(), g.deferral, isSeen)
+		if row.Obstacle == musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT { // this leaves a redacted copy alone
+			row.Why = "its array runs at most " + plural(j.rec.Spec.Array.AtOnce, "task") + " at once"
+		}
+	}
+}
+
+// addDeferredRoles adds one row for all waiting replicas of a job.
+func (o *overviewReader) addDeferredRoles(j *job, isSeen bool) {
+	row := rowOfJob(j)
+	for _, r := range j.roles {
+		ranks, gpus := sizeOfSpec(r.spec().World)
+		waiting := r.countReplicas().Waiting
+		row.Slots += waiting * ranks
+		row.Gpus += waiting * gpus
+	}
+	if row.Slots > 0 {
+		o.addDeferred(row, j.asWorld(), j.rec.Deferral, isSeen)
+	}
+}
+
+func rowOfJob(j *job) *musterv1.QueuedWorld {
+	return &musterv1.QueuedWorld{World: j.name(), Generation: j.rec.Generation, JobGeneration: j.rec.Generation, IsJob: true}
+}
+
+// addDeferred completes a row from the record of its world or job, and adds it.
+func (o *overviewReader) addDeferred(row *musterv1.QueuedWorld, rec *musterv1.WorldRecord, d *musterv1.Deferral, isSeen bool) {
+	row.Owner, row.Team, row.Obstacle = rec.Owner, rec.Team, obstacleOfRow(d)
+	row.Why = describeDeferredRow(d, o.rights.PermitPrivate("read", rec) == nil)
+	if !isSeen {
+		row = Redact(row)
+	}
+	o.Deferred = append(o.Deferred, row)
+}
+
+// describeDeferredRow words a deferral briefly, for a table.
+func describeDeferredRow(d *musterv1.Deferral, showsReason bool) string {
+	switch {
+	case d.Hold != nil:
+		text := "held"
+		if d.Hold.Holder != "" {
+			text += " by " + d.Hold.Holder
+		}
+		if showsReason && d.Hold.Reason != "" {
+			text += ": " + d.Hold.Reason
+		}
+		return text
+	case d.BeginUnixMs != 0:
+		return fmt.Sprintf("waits for its begin time, %s UTC", time.UnixMilli(d.BeginUnixMs).UTC().Format(time.DateTime))
+	}
+	return "its array may not start further tasks yet"
+}
+
+// listHolders turns the sums of the owners into the list of the answer.
+func (o *overviewReader) listHolders() {
+	owners := slices.Sorted(maps.Keys(o.gpus))
+	slices.SortStableFunc(owners, func(a, b string) int { return cmp.Compare(o.gpus[b], o.gpus[a]) })
+	o.Holders.OthersGpus = o.Holders.UsedGpus
+	for _, owner := range owners[:min(len(owners), maxGPUHolders)] {
+		o.Holders.Holders = append(o.Holders.Holders, &musterv1.GPUHolders_Holder{Owner: owner, Gpus: o.gpus[owner]})
+		o.Holders.OthersGpus -= o.gpus[owner]
+	}
+}
+
+// VisibleHosts returns the hosts of the pool that a caller may read, in no particular order. It
+// omits reserved hosts.
+func (read StepReader) VisibleHosts(r Rights) (hosts []PoolHost, _ error) {
+	collect := func(s *State) []uint32 { return unsortedKeys(s.pool.hosts) }
+	err := visitInSteps(read, collect, func(s *State, number uint32) int {
+		if h := s.hostAt(number); h != nil && r.seesHost(h) && !h.isReserved() {
+			seen, _ := s.PoolHost(number)
+			hosts = append(hosts, seen)
+		}
+		return scanCost
+	})
+	return hosts, err
+}
+
+func obstacleOfRow(d *musterv1.Deferral) musterv1.JobSummary_Obstacle {
+	switch {
+	case d.Hold.GetKind() == musterv1.Hold_KIND_ADMIN:
+		return musterv1.JobSummary_OBSTACLE_HELD_BY_ADMIN
+	case d.Hold != nil:
+		return musterv1.JobSummary_OBSTACLE_HELD_BY_USER
+	case d.BeginUnixMs != 0:
+		return musterv1.JobSummary_OBSTACLE_BEGIN_TIME
+	}
+	return musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT
+}
