@@ -267,6 +267,7 @@
 //	view_private.go             how answers conceal private worlds
 //	view_visibility.go          what a team sees of the jobs of other teams
 //	view_pool.go                what the leader's scheduler and queue read
+//	view_queue.go               who has the GPUs, and the jobs that wait outside the queue
 //	view_length.go              how long a world may keep its hosts
 //	view_orders.go              the orders and notices that the leader delivers
 //	view_leases.go              the jobs that need their callers

@@ -176,11 +176,6 @@ func UTCText(unixMs int64, layout string) string {
 	return time.UnixMilli(unixMs).UTC().Format(layout)
 }
 
-// startsByText returns, for example, "starts by 14:20"; empty if the time is unknown.
-func startsByText(unixMs, nowUnixMs int64) string {
-	return textIf(unixMs != 0, "starts "+startsText(unixMs, time.UnixMilli(nowUnixMs)))
-}
-
 // TimeoutText returns a timeout in nanoseconds as text; -1 is never.
 func TimeoutText(ns int64) string {
 	if ns == -1 {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -109,5 +108,3 @@ func queueNotes(queue *musterv1.QueueResponse, isFiltered bool) string {
 func WaitText(w *musterv1.QueuedWorld, nowUnixMs int64) string {
 	return joinGiven("; ", OneLine(w.GetWhy()), StartClause(w.GetForecast(), w.GetStartsByUnixMs(), nowUnixMs))
 }
-
-func startsText(unixMs int64, now time.Time) string { return "by " + clockText(unixMs, now) }

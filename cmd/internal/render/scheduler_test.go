@@ -33,14 +33,14 @@ The queue also has 1 job of other teams.
 	require.Equal(t, "None of these jobs waits for hosts.\n", written(func(t *Buffer) { Queue(t, queue, QueueFilter{ByName: true}) }))
 }
 
-func TestStartsText(t *testing.T) {
+func TestClockText(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 3, 1, 14, 0, 0, 0, time.UTC)
 	in := func(d time.Duration) int64 { return now.Add(d).UnixMilli() }
-	require.Equal(t, "by 14:20", startsText(in(20*time.Minute), now))
-	require.Equal(t, "by 14:21", startsText(in(20*time.Minute+time.Second), now))
-	require.Equal(t, "by 2026-03-02 00:00", startsText(in(10*time.Hour), now))
-	require.Equal(t, "by 14:20 UTC", startsText(in(20*time.Minute), now.In(time.FixedZone("", 11*3600))))
+	require.Equal(t, "14:20", clockText(in(20*time.Minute), now))
+	require.Equal(t, "14:21", clockText(in(20*time.Minute+time.Second), now))
+	require.Equal(t, "2026-03-02 00:00", clockText(in(10*time.Hour), now))
+	require.Equal(t, "14:20 UTC", clockText(in(20*time.Minute), now.In(time.FixedZone("", 11*3600))))
 }
 
 func TestUsage(t *testing.T) {
