@@ -14,7 +14,7 @@ import (
 // WorldPlan describes a world that would be submitted.
 func WorldPlan(t *Buffer, req *musterv1.UpsertWorldRequest, upload string) {
 	name := plannedName(req.Spec.World, req.Numbered, req.AfterNumber)
-	givenPairs(t, append([][2]string{{"Job", name}}, settingPairs(req.Spec, req.Labels, upload)...))
+	givenPairs(t, slices.Concat([][2]string{{"Job", name}}, deferralPairs(req.Deferral), settingPairs(req.Spec, req.Labels, upload)))
 }
 
 // JobPlan describes a job that would be submitted. uploads has a directory for each role, which may
@@ -29,6 +29,7 @@ func JobPlan(t *Buffer, req *musterv1.SubmitJobRequest, uploads []string) {
 		{"After", dependenciesText(spec)},
 		{"Primary", strings.Join(spec.Primary, ", ")},
 	}
+	pairs = append(pairs, deferralPairs(req.Deferral)...)
 	// The otherwise empty WorldSpec yields only the line on the job's environment.
 	givenPairs(t, append(pairs, optionalPairs(&musterv1.WorldSpec{Environment: spec.Environment})...))
 	for i, role := range spec.Roles {

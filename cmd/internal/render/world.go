@@ -68,6 +68,7 @@ func statusPairs(view *musterv1.ViewResponse, world *musterv1.WorldView) [][2]st
 		{"Since", since},
 		{"Reason", condition.GetReason()},
 	}
+	pairs = append(pairs, deferralPairs(world.GetDeferral())...)
 	if world.GetReplica() != nil {
 		pairs = append(pairs, [2]string{"Job", replicaText(world.GetReplica())})
 	}
