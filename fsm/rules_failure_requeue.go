@@ -61,9 +61,15 @@ func (s *State) permitRequeue(r Rights, name string) *musterv1.Refusal {
 	if s.namesJobOfPass(r, name) {
 		return nil
 	}
-	refusal := s.permitChange(r, "requeue", name)
+	return s.permitChangeOfName(r, "requeue", name)
+}
+
+// permitChangeOfName is permitChange for a name that may also be that of a job or of one of its
+// parts.
+func (s *State) permitChangeOfName(r Rights, verb, name string) *musterv1.Refusal {
+	refusal := s.permitChange(r, verb, name)
 	if j := s.jobWithName(name); j != nil && r.seesJob(j.rec.Team, j.rec.Generation) {
-		return cmp.Or(refusal, r.permitOwn("requeue", j.asWorld()))
+		return cmp.Or(refusal, r.permitOwn(verb, j.asWorld()))
 	}
 	return refusal
 }
@@ -83,6 +89,9 @@ func (s *State) applyRequeue(q *musterv1.RestartRequest) *musterv1.Outcome {
 	worlds, j, refusal := s.findRequeued(q)
 	if refusal != nil {
 		return refusal
+	}
+	if out := s.holdForRequeue(q, worlds); out != nil {
+		return out
 	}
 	worlds = slices.DeleteFunc(worlds, func(w *world) bool { return w.rec.End != nil && !w.mayRequeueAtEnd() })
 	busy := slices.DeleteFunc(slices.Clone(worlds), s.onlyWaits)

@@ -50,8 +50,7 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 		case j == nil:
 			return refuseNoJob(q.GetJob())
 		case q.Generation != 0 && q.Generation != j.rec.Generation:
-			return refuse(musterv1.Reason_REASON_CONTRADICTS, "job %s is generation %d now, not %d; check it first",
-				j.name(), j.rec.Generation, q.Generation)
+			return refuseOtherGeneration(j, q.Generation)
 		}
 		affected, out := s.changeJob(j, q)
 		if out != nil {
@@ -63,6 +62,11 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 		answer := &musterv1.ChangeJobResponse{Generation: j.rec.Generation, Affected: affected, Number: s.core.Number}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_ChangeJob{ChangeJob: answer}}
 	})
+}
+
+func refuseOtherGeneration(j *job, generation uint64) *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_CONTRADICTS, "job %s is generation %d now, not %d; check it first",
+		j.name(), j.rec.Generation, generation)
 }
 
 func refuseNoJob(name string) *musterv1.Outcome {
@@ -144,8 +148,8 @@ func refuseNoRole(j *job, field, name string) *musterv1.Outcome {
 		j.name(), name, roleNames(j.rec.Spec))
 }
 
-// scaleArray sets how many tasks of an array may be worlds at once; 0 means no limit. It leaves the
-// tasks alone that have worlds, even if they exceed the new limit.
+// scaleArray sets how many tasks of an array may run at once; 0 means no limit. It stops no task,
+// even if those that run exceed the new limit (rules_job_throttle.go).
 func (s *State) scaleArray(r *role, atOnce uint32) *musterv1.Outcome {
 	j := r.job
 	spec := proto.CloneOf(j.rec.Spec)

@@ -25,7 +25,7 @@ import (
 // when the job is submitted (findDependencies): the one in the request, or else the latest. When a
 // dependency ends (reportEndToDependents):
 //
-//	any_end is set                                 The job stops waiting for it.
+//	any_end or on_start is set                     The job stops waiting for it.
 //	it has completed, and only_failure is not set  The same.
 //	it has not completed, and only_failure is set  The same.
 //	otherwise                                      The job fails.
@@ -113,6 +113,7 @@ func (s *State) endJob(j *job) {
 		rec.End = nil
 		rec.Episode = nil
 		rec.AwaitedNamesake = 0
+		rec.Deferral = nil
 		rec.Ended = s.core.Number
 	})
 	s.jobs.addEnded(j)
@@ -155,6 +156,7 @@ func (j *job) view() *musterv1.JobView {
 		IsArray:     j.isArray(),
 		LogFileNote: j.rec.LogFileNote,
 		Private:     j.isPrivate(),
+		Deferral:    j.rec.Deferral,
 	}
 	for _, r := range j.roles {
 		v.Roles = append(v.Roles, r.countReplicas())
@@ -208,6 +210,8 @@ func (s *State) findDependencies(
 				continue
 			}
 			failure = cmp.Or(failure, s.failedByDependency(kind, d, condition))
+		} else if s.isMetByStart(d) && s.hasDependencyStarted(d.Name, a) {
+			continue
 		}
 		a.Index = uint32(i)
 		awaited = append(awaited, a)
@@ -284,7 +288,7 @@ func (s *State) satisfiesDependency(d *musterv1.Dependency, end *musterv1.Condit
 		// of such jobs ends with the first one that completes.
 		return !hasCompleted && !s.wasNotNeeded(end)
 	}
-	return d.AnyEnd || hasCompleted
+	return d.AnyEnd || hasCompleted || s.isMetByStart(d)
 }
 
 // wasNotNeeded reports whether an end is that of a job that has waited in vain for a failure.
@@ -310,12 +314,22 @@ func (s *State) failedByDependency(kind string, d *musterv1.Dependency, end *mus
 }
 
 // whyJobWaits returns the reason of a job that is Pending because of its dependencies.
-func whyJobWaits(j *job) string {
-	var names []string
+func (s *State) whyJobWaits(j *job) string {
+	var ends, starts []string
 	for _, a := range j.rec.Awaited {
-		names = append(names, j.rec.Spec.After[a.Index].Name)
+		if d := j.rec.Spec.After[a.Index]; s.isMetByStart(d) {
+			starts = append(starts, d.Name)
+		} else {
+			ends = append(ends, d.Name)
+		}
 	}
-	return "waits for the end of " + printNames(names)
+	switch {
+	case len(starts) == 0:
+		return "waits for the end of " + printNames(ends)
+	case len(ends) == 0:
+		return "waits for the start of " + printNames(starts)
+	}
+	return "waits for the end of " + printNames(ends) + ", and for the start of " + printNames(starts)
 }
 
 // resolveDependents reports the end of a whole job or world to the jobs that wait for it.
@@ -330,17 +344,28 @@ func (s *State) reportEndToDependents(kind string, generation uint64, partName s
 	waiting := s.jobs.dependents[generation][partName]
 	s.setDependents(generation, partName, nil)
 	for _, j := range waiting {
-		i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool {
-			return a.Generation == generation && j.awaitedPart(a) == partName
-		})
-		d := j.rec.Spec.After[j.rec.Awaited[i].Index]
+		i, d := j.dependencyOn(generation, partName)
 		if !s.satisfiesDependency(d, end) {
 			s.endJobLater(j, s.failedByDependency(kind, d, end))
 			continue
 		}
-		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Awaited = slices.Delete(rec.Awaited, i, i+1) })
-		s.touchJob(j)
+		s.satisfyDependency(j, i)
 	}
+}
+
+// dependencyOn returns the dependency by which j waits for a job, a world or a part, and its index
+// in JobRecord.awaited.
+func (j *job) dependencyOn(generation uint64, partName string) (int, *musterv1.Dependency) {
+	i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool {
+		return a.Generation == generation && j.awaitedPart(a) == partName
+	})
+	return i, j.rec.Spec.After[j.rec.Awaited[i].Index]
+}
+
+// satisfyDependency ends the i-th wait of j. The caller updates the index of dependents.
+func (s *State) satisfyDependency(j *job, i int) {
+	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Awaited = slices.Delete(rec.Awaited, i, i+1) })
+	s.touchJob(j)
 }
 
 // resolveParts calls resolvePart for the awaited parts of a job that was just settled. It skips a

@@ -190,6 +190,7 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 	raiseSummaryStep(v, rec)
 	v.Slow = slowRankOf(rec)
 	s.classifySummary(v, rec.FirstCause)
+	s.classifyDeferredWorld(v, rec)
 	return v
 }
 
@@ -251,6 +252,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 	}
 	s.classifySummary(v, cause)
 	s.classifyDependent(v, j)
+	s.classifyDeferredJob(v, j)
 	return v
 }
 

@@ -63,7 +63,7 @@ func (s *State) awaitNamesakes(j *job) {
 	})
 	if generation != 0 {
 		reason := "waits for the end of " + name + ", an earlier job of the same name"
-		s.setJobCondition(j, musterv1.Status_STATUS_PENDING, reason)
+		s.setJobPending(j, reason)
 	}
 }
 

@@ -49,7 +49,7 @@ import (
 //	                                 failed or was stopped, the array fails.
 //	max_failed tasks have failed     The array fails. Stopped tasks do not count, nor do those
 //	                                 that the machine has failed (rules_failure_fault.go).
-//	otherwise                        The next tasks get worlds, as far as mayQueueTask allows.
+//	otherwise                        The next tasks get worlds (rules_job_throttle.go).
 //
 // A job that completes, fails or is stopped is Stopping until its remaining worlds have ended.
 // stopJob stops them, and its argument 0 gives each world its own timeout. Their replicas count as
@@ -58,7 +58,7 @@ import (
 // A job that is ending or restarting ignores further losses of replicas. But while the worlds of a
 // failing job end, a lost host, a GPU or a late crash can still take the blame, and turn the
 // failure into a restart (rules_failure_blame_jobs.go). Once it is settled, a living job either has
-// worlds, or waits for its dependencies or namesakes and has none.
+// worlds, or waits for its dependencies or namesakes and has none but deferred tasks.
 //
 // See jobs_roles.txt, jobs_arrays.txt, jobs_max_failed.txt and jobs_room.txt in testdata.
 
@@ -68,14 +68,15 @@ func (s *State) settleJobs() {
 	rights, caller := s.entry.rights, s.entry.caller
 	for len(s.entry.touchedJobs) > 0 {
 		j := s.entry.touchedJobs[0]
-		s.entry.rights = Rights{Team: j.rec.Team, Shares: s.hasTeams() && j.rec.Team != ""}
+		s.entry.rights = s.rightsOfJob(j)
 		s.entry.caller = ""
 
 		s.settleJob(j)
 		s.followFailures(j)
 		s.suspectsChanged(j)  // If an array suspects hosts, the scheduler rereads its tasks.
 		s.settleRegrouping(j) // Worlds that gave way or were requeued wait for hosts as a gang.
-		s.resolveParts(j)     // Jobs that await a replica or task of j receive its final outcome.
+		s.reportStartOfJob(j)
+		s.resolveParts(j) // Jobs that await a replica or task of j receive its final outcome.
 
 		j.touched = false
 		j.loss = nil
@@ -83,6 +84,11 @@ func (s *State) settleJobs() {
 	}
 	s.entry.rights, s.entry.caller = rights, caller
 	s.entry.touchedJobs = nil
+}
+
+// rightsOfJob returns the rights with which j creates its worlds.
+func (s *State) rightsOfJob(j *job) Rights {
+	return Rights{Team: j.rec.Team, Shares: s.hasTeams() && j.rec.Team != ""}
 }
 
 // settleJob takes the next step of a living job, and ends the job if its end is decided and its
@@ -97,7 +103,7 @@ func (s *State) settleJob(j *job) {
 		}
 		switch {
 		case len(j.rec.Awaited) > 0:
-			s.setJobCondition(j, musterv1.Status_STATUS_PENDING, whyJobWaits(j))
+			s.setJobPending(j, s.whyJobWaits(j))
 		case j.rec.AwaitsNamesakes: // It has its reason already.
 		case j.isArray():
 			s.settleArray(j)
@@ -105,6 +111,7 @@ func (s *State) settleJob(j *job) {
 			s.settleRoles(j)
 		}
 	}
+	s.settleEarlyTasks(j)
 	// The step above may have decided the end.
 	if j.isEnding() && !j.hasWorlds() {
 		s.endJob(j)
@@ -161,6 +168,8 @@ func (s *State) noteEndOfReplica(rec *musterv1.WorldRecord) {
 	next := r.nextTask()
 	r.worlds.Delete(position)
 	r.queued.Delete(position)
+	r.deferred.Delete(position)
+	r.limited.Delete(position)
 	r.unstarted.Delete(position)
 	_, wasFailing := r.failing.Delete(position)
 	if wasFailing || rec.Condition.Status == musterv1.Status_STATUS_FAILED {
@@ -304,6 +313,7 @@ func (s *State) settleRoles(j *job) {
 		s.noteRoleProgress(r)
 	}
 	s.followRequeue(j)
+	s.settleDeferredRoles(j)
 	s.startRoles(j) // It creates worlds. Ranks that await other roles start in the loop below.
 	s.closeJobEpisode(j)
 	if j.isEnding() { // A world could not be created.
@@ -314,7 +324,11 @@ func (s *State) settleRoles(j *job) {
 	}
 	s.releaseRoles(j)
 	status, reason := j.conditionOfRoles()
-	s.setJobCondition(j, status, reason)
+	if status == musterv1.Status_STATUS_PENDING {
+		s.setJobPending(j, reason)
+	} else {
+		s.setJobCondition(j, status, reason)
+	}
 }
 
 // endByCompletion returns how a job ends whose primary roles are all complete. It returns nil until
@@ -448,7 +462,7 @@ func (s *State) settleArray(j *job) {
 	if j.rec.Condition.Status == musterv1.Status_STATUS_LIVE || hasPlacedTask {
 		s.setJobCondition(j, musterv1.Status_STATUS_LIVE, "runs its tasks")
 	} else {
-		s.setJobCondition(j, musterv1.Status_STATUS_PENDING, "waits for hosts for its tasks")
+		s.setJobPending(j, "waits for hosts for its tasks")
 	}
 }
 
@@ -465,44 +479,6 @@ func (r *role) endOfArray() *musterv1.Condition {
 		reason += fmt.Sprintf("; the first was %s: %s", rec.FailedWorld, rec.FirstCause.Text)
 	}
 	return failed(reason)
-}
-
-// queueNextTasks creates the worlds of waiting tasks in the order of their indexes, as long as
-// mayQueueTask allows another world.
-func (s *State) queueNextTasks(r *role) {
-	for s.mayQueueTask(r) {
-		position, ok := r.nextWaiting()
-		if !ok {
-			return
-		}
-		created := s.createReplica(r, position, 0)
-		if !created {
-			return
-		}
-	}
-}
-
-// maxQueuedTasks is how many tasks of an array wait for hosts as worlds. The scheduler places that
-// many in one pass.
-const maxQueuedTasks = 64
-
-// mayQueueTask reports whether an array may have another world.
-func (s *State) mayQueueTask(r *role) bool {
-	if r.queued.Len() >= maxQueuedTasks {
-		return false
-	}
-	atOnce := int(r.job.rec.Spec.Array.AtOnce)
-	if atOnce != 0 && r.worlds.Len() >= atOnce {
-		return false
-	}
-	if r.worlds.Len() == 0 { // The footprint of the array guarantees one world.
-		return true
-	}
-	// Further worlds leave half of the table of worlds to others.
-	if len(s.worlds)+s.jobs.footprint.worlds >= maxWorlds/2 {
-		return false
-	}
-	return s.checkMemberShare(hostedRanks(r.spec().World)) == nil
 }
 
 // failed returns the condition of a job or world that ends as Failed.

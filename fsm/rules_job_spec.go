@@ -378,6 +378,8 @@ func checkDependencyNames(spec *musterv1.JobSpec) *musterv1.Refusal {
 			return invalidJob(field, "the job waits for %s twice: name it once", d.Name)
 		case d.AnyEnd && d.OnlyFailure:
 			return invalidJob(field, "the job waits both for any end and for a failure of %s: choose one", d.Name)
+		case d.OnStart && (d.AnyEnd || d.OnlyFailure):
+			return invalidJob(field, "the job waits both for the start and for the end of %s: choose one", d.Name)
 		}
 	}
 	return nil

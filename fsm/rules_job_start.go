@@ -162,6 +162,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		rec.Labels = labels
 		rec.ProcsPerHostChosen = procsPerHostChosen
 		rec.Gang = gang
+		rec.Deferral = jobRec.Deferral
 		rec.AwaitsRoles = len(awaited) > 0
 	})
 	s.applyTerms(w, terms)

@@ -198,7 +198,8 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	nameIsTaken := s.checkJobNames(spec, replaced, q.ReplaceEnded)
 	lacksRoom := s.checkJobRoom(s.entry.rights.Team, s.entry.rights.owner(), nil, spec)
 	lacksSpace := s.checkEnvironmentSpace(q.Spec.Environment)
-	if out := cmp.Or(unknownDependency, nameIsTaken, lacksRoom, lacksSpace); out != nil {
+	deferral, badDeferral := s.deferralOfSubmission(q.Deferral)
+	if out := cmp.Or(unknownDependency, nameIsTaken, lacksRoom, lacksSpace, badDeferral); out != nil {
 		return out
 	}
 	s.addEnvironmentReference(&musterv1.WorldSpec{Environment: q.Spec.Environment})
@@ -208,6 +209,9 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	signed := s.entry.rights.signJob(spec)
 	signed.Totals = &musterv1.Totals{Submitter: q.Submitter}
 	j := s.createJob(spec, signed, s.presentTerms(s.entry.rights.Team), awaited, failure)
+	if deferral != nil {
+		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Deferral = deferral })
+	}
 	s.settle()
 	return s.answerSubmitJob(j, true)
 }
@@ -274,7 +278,7 @@ func (s *State) createJob(
 }
 
 // answerSubmitJob returns the answer to an accepted submission. Its note explains why the job does
-// not start: it has failed at once, or it waits for other jobs.
+// not start: it has failed at once, waits for other jobs, or is deferred.
 func (s *State) answerSubmitJob(j *job, changed bool) *musterv1.Outcome {
 	answer := &musterv1.SubmitJobResponse{
 		Job: j.name(), Generation: j.rec.Generation, Changed: changed, Number: s.core.Number,
@@ -282,7 +286,7 @@ func (s *State) answerSubmitJob(j *job, changed bool) *musterv1.Outcome {
 	switch {
 	case j.hasEnded():
 		answer.Note = "has failed: " + j.rec.Condition.Reason
-	case j.awaitsOthers():
+	case j.awaitsOthers(), j.rec.Deferral != nil && changed:
 		answer.Note = j.rec.Condition.Reason
 	}
 	return &musterv1.Outcome{Body: &musterv1.Outcome_SubmitJob{SubmitJob: answer}}

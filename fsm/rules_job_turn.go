@@ -67,7 +67,8 @@ func (s *State) passTurnOfArray(r *role, former *world) {
 	case hasUsedTurn && othersWait:
 		s.core.Generation++ // Turns are compared with generations, so they come from the same counter.
 		s.updateWorld(next, func(rec *musterv1.WorldRecord) { rec.Turn = s.core.Generation })
-	case hasEnded && former.rec.Turn > TurnOf(next.rec): // A canceled task passes its turn on.
+	case (hasEnded || !MayAskForHosts(former.rec)) && former.rec.Turn > TurnOf(next.rec):
+		// A canceled or held task passes its turn on.
 		s.updateWorld(next, func(rec *musterv1.WorldRecord) { rec.Turn = former.rec.Turn })
 	}
 }

@@ -84,11 +84,13 @@ func (s *State) keepTimeLimitInJob(w *world, choose func(*musterv1.WorldRecord_S
 		return
 	}
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		if len(rec.SubmittedLimits) > 0 { // See rules_job_time_limit.go.
+			choose(rec.SubmittedLimits[0])
+			return
+		}
 		spec := rec.Spec.Roles[0].World
 		chosen := submittedOf(&musterv1.WorldRecord{Spec: spec})
 		choose(chosen)
-		spec.TimeLimitNs = chosen.TimeLimitNs
-		spec.Warn = chosen.Warn
-		spec.RequeueAtLimit = chosen.RequeueAtLimit
+		setChosenLimit(spec, chosen)
 	})
 }

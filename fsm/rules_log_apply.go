@@ -212,6 +212,10 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 	}()
 	out = s.withoutEarlyDetail(s.applyCommand(c))
 	s.settle()
+	if s.pool.deferrals.begins.Len() > 0 {
+		s.passBeginTimes()
+		s.settle()
+	}
 	if len(s.entry.occasions) > 0 {
 		s.fileMail()
 	}
@@ -344,6 +348,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applySetTeam(c.SetTeam)
 	case *musterv1.Command_SetPriority:
 		return s.applySetPriority(c.SetPriority)
+	case *musterv1.Command_Defer:
+		return s.applyDefer(c.Defer)
 	case *musterv1.Command_SetTimeLimit:
 		return s.applySetTimeLimit(c.SetTimeLimit)
 	case *musterv1.Command_Exec:

@@ -46,6 +46,9 @@ func (s *State) whyWaiting(w *world) string {
 	if len(w.vacant) == 0 {
 		return ""
 	}
+	if !MayAskForHosts(w.rec) {
+		return describeDeferral(w.rec.Deferral)
+	}
 	need := s.needOfWaiting(w)
 	named, namedHasObstacle := s.describeNamedHosts(w, need.asks)
 	if namedHasObstacle && len(RequiredHosts(w.rec)) > 0 {

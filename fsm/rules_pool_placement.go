@@ -116,7 +116,7 @@ func (s *State) waitingWorld(generation uint64, attempt uint32) (*world, error) 
 		return nil, errors.New("rules of version 1 place worlds by themselves")
 	}
 	w := s.byGeneration[generation]
-	waits := w != nil && w.rec.Attempt == attempt && len(w.vacant) > 0
+	waits := w != nil && w.rec.Attempt == attempt && len(w.vacant) > 0 && MayAskForHosts(w.rec)
 	if !waits || s.core.Phase != musterv1.Phase_PHASE_RUNNING {
 		return nil, fmt.Errorf("attempt %d of generation %d does not wait for hosts", attempt, generation)
 	}

@@ -290,9 +290,12 @@ func (s *State) isAnyRunning(w *world, except []uint32) bool {
 // timeout does not run while a world is Pending.
 func (s *State) beginPending(w *world) {
 	if w.mayBePending() {
-		s.setCondition(w, musterv1.Status_STATUS_PENDING, "waits for hosts")
+		s.setCondition(w, musterv1.Status_STATUS_PENDING, waitsForHosts)
 	}
 }
+
+// waitsForHosts is the reason of a Pending world that is in the queue.
+const waitsForHosts = "waits for hosts"
 
 // mayBePending reports whether w can become Pending: it has a program, and is starting without
 // having been Live in its attempt. It returns false if w is Pending already.

@@ -441,7 +441,11 @@ func (s *State) giveUpHosts(w *world) {
 		return
 	}
 	if !s.runsNothing(w) {
-		s.yieldHosts(w, s.ranksToYield(w), "it gives up its hosts, since its job lacks some and makes no progress")
+		why := "it gives up its hosts, since its job lacks some and makes no progress"
+		if !MayAskForHosts(w.rec) {
+			why = givesUpHostsWhileDeferred
+		}
+		s.yieldHosts(w, s.ranksToYield(w), why)
 		return
 	}
 	s.releaseHosts(w)

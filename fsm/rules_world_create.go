@@ -100,6 +100,13 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	if out != nil {
 		return out
 	}
+	deferral, out := s.deferralOfSubmission(u.Deferral)
+	if out == nil && deferral != nil {
+		out = checkMayDefer(&musterv1.WorldRecord{World: spec.World, Spec: spec})
+	}
+	if out != nil {
+		return out
+	}
 	if setsSpec {
 		if out := s.checkWorldAdmission(team, spec); out != nil {
 			return out
@@ -126,6 +133,10 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 		}
 		if spec.GetTimeLimitNs() != askedLimitNs {
 			s.noteDefaultTimeLimit(w)
+		}
+		if deferral != nil {
+			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Deferral = deferral })
+			s.settleDeferral(w)
 		}
 		s.fillPlaces()
 		note = s.pendingNote(w)
@@ -432,8 +443,8 @@ func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
 	})
 }
 
-// pendingNote explains why a new world is Pending, and is empty for any other status. Only the
-// rules of version 1 make a world Pending in the command that creates it.
+// pendingNote explains why a new world is Pending, and is empty for any other status. Only a
+// deferral and the rules of version 1 make a world Pending in the command that creates it.
 func (s *State) pendingNote(w *world) string {
 	if w.rec.Condition.Status != musterv1.Status_STATUS_PENDING {
 		return ""
@@ -544,7 +555,7 @@ func (s *State) addLabels(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world",
 			"cannot label world %s: it has ended, or has not been created", name)
 	}
-	// Omits 10 fields.
+	// Omits 11 fields.
 	return s.upsert(&musterv1.UpsertWorldRequest{Spec: w.rec.Spec, Labels: u.Labels, LabelRevision: u.LabelRevision})
 }
 

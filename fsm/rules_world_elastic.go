@@ -162,7 +162,7 @@ func (s *State) checkGrow(w *world, g *musterv1.Grow) error {
 // MayGrow reports whether a world is elastic, below its maximum, and not about to lose its hosts.
 func MayGrow(w *musterv1.WorldRecord) bool {
 	keepsHosts := w.End == nil && w.Preemption == nil && w.Warned == 0
-	return Size(w.Spec) < MaxSize(w.Spec) && keepsHosts
+	return Size(w.Spec) < MaxSize(w.Spec) && keepsHosts && MayAskForHosts(w)
 }
 
 // fitsGrowth reports whether the range of an elastic world allows one more place on each of hosts.

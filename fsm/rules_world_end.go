@@ -57,6 +57,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	rec.FormerHosts = nil
 	rec.HostsWithoutUser = nil
 	rec.LateHosts = nil
+	rec.Deferral = nil
 	s.stopRunClock(rec)
 
 	// Replace the living world by that record.

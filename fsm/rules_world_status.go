@@ -112,6 +112,7 @@ func (s *State) settleWorld(w *world) {
 	s.noteCompletedSince(w)
 	s.settlePreemption(w)
 	s.settleMove(w)
+	s.settleDeferral(w)
 	s.settleSize(w)
 
 	s.settleMasterWait(w)
@@ -141,7 +142,11 @@ func (s *State) settleWorld(w *world) {
 	case w.isComplete():
 		s.endWorld(w, musterv1.Status_STATUS_COMPLETED, "every rank completed")
 	default:
+		hadStarted := hasStarted(w.rec.Condition)
 		s.settleStatusOfAttempt(w)
+		if !hadStarted && hasStarted(w.rec.Condition) {
+			s.reportStartOfWorld(w)
+		}
 		s.settleUseOfHosts(w)
 	}
 }
@@ -349,7 +354,9 @@ func isInTrouble(rec *musterv1.WorldRecord, status musterv1.Status) bool {
 		endsFailed := rec.End.GetStatus() == musterv1.Status_STATUS_FAILED
 		beginsTrouble := endsFailed && fault != musterv1.Cause_FAULT_TIME_LIMIT
 		return rec.InTrouble || beginsTrouble
-	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING:
+	case musterv1.Status_STATUS_PENDING:
+		return rec.InTrouble && MayAskForHosts(rec) // No failure is to blame for the time on hold.
+	case musterv1.Status_STATUS_STARTING:
 		return rec.InTrouble
 	}
 	return false
@@ -378,7 +385,7 @@ func (s *State) timeInTrouble(rec *musterv1.WorldRecord) int64 {
 
 // startDeadline returns when a world is evicted unless it has started in its attempt. The timeout
 // usually counts only while the world is starting, so it may be Pending for any time. A world that
-// waits for other roles or for its image has no deadline.
+// waits for other roles, for its image or for the end of a deferral has no deadline.
 func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	since := rec.Condition.SinceNs - rec.StartUsedNs
 	includesWait := s.startTimeoutIncludesWait(rec)
@@ -388,7 +395,7 @@ func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	applies := false
 	switch rec.Condition.Status {
 	case musterv1.Status_STATUS_PENDING:
-		applies = includesWait
+		applies = includesWait && MayAskForHosts(rec)
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY:
 		applies = !hasStarted(rec.Condition)
 	}

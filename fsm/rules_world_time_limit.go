@@ -159,20 +159,42 @@ func (s *State) endAtTimeLimit(w *world) {
 func (s *State) applySetTimeLimit(q *musterv1.SetTimeLimitRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		w := s.worlds[q.GetWorld()]
-		if out := s.checkSetTimeLimit(w, q); out != nil {
-			return out
+		var refusal *musterv1.Outcome
+		used := int64(0)
+		if w == nil && s.includesWaiting(q) {
+			refusal = s.applyWaitingTimeLimit(q)
+			s.settle()
+		} else {
+			refusal = s.checkSetTimeLimit(w, q)
 		}
-		used := TimeUsed(w.rec, s.core.ClockNs)
-		if limit := q.GetTimeLimitNs(); limit != w.rec.Spec.TimeLimitNs {
-			s.changeTimeLimit(w, limit, used)
+		if refusal != nil {
+			return refusal
+		}
+		if w != nil {
+			used = TimeUsed(w.rec, s.core.ClockNs)
+			if limit := q.GetTimeLimitNs(); limit != w.rec.Spec.TimeLimitNs {
+				s.changeTimeLimit(w, limit, used)
+			}
 		}
 		answer := &musterv1.SetTimeLimitResponse{TimeUsedNs: used, Number: s.core.Number}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_SetTimeLimit{SetTimeLimit: answer}}
 	})
 }
 
-// checkSetTimeLimit refuses a limit that w cannot get. w may be nil. The greatest limit of the team
-// binds neither an administrator nor a request that does not extend the present limit.
+// includesWaiting reports whether a request may name a job or a task that has no world.
+func (s *State) includesWaiting(q *musterv1.SetTimeLimitRequest) bool {
+	return q.GetIncludeWaiting() && s.follows(waitingJobsChangeLimits)
+}
+
+// permitSetTimeLimit allows a request to the callers that may change what it names.
+func (s *State) permitSetTimeLimit(r Rights, q *musterv1.SetTimeLimitRequest) *musterv1.Refusal {
+	if s.includesWaiting(q) {
+		return s.permitChangeOfName(r, "update", q.GetWorld())
+	}
+	return s.permitChange(r, "update", q.GetWorld())
+}
+
+// checkSetTimeLimit refuses a limit that w cannot get. w may be nil.
 func (s *State) checkSetTimeLimit(w *world, q *musterv1.SetTimeLimitRequest) *musterv1.Outcome {
 	switch {
 	case !s.follows(worldsHaveTimeLimits):
@@ -186,22 +208,28 @@ func (s *State) checkSetTimeLimit(w *world, q *musterv1.SetTimeLimitRequest) *mu
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "world",
 			"world %s has no program, so it can have no time limit", w.rec.World)
 	}
-	if out := checkGeneration(w.rec, q.GetGeneration()); out != nil {
+	namesItsJob := s.includesWaiting(q) && q.Generation == w.rec.Replica.GetGeneration()
+	if out := checkGeneration(w.rec, q.GetGeneration()); out != nil && !namesItsJob {
 		return out
 	}
-	limit := q.GetTimeLimitNs()
+	return s.checkNewTimeLimit(w.rec.Team, w.rec.Spec, q.GetTimeLimitNs())
+}
+
+// checkNewTimeLimit refuses a limit that a spec cannot get. The greatest limit of the team binds
+// neither an administrator nor a request that does not extend the present limit.
+func (s *State) checkNewTimeLimit(team string, spec *musterv1.WorldSpec, limit int64) *musterv1.Outcome {
 	if limit != 0 {
-		if out := checkTimeLimit("time_limit_ns", limit, w.rec.Spec.Warn); out != nil {
+		if out := checkTimeLimit("time_limit_ns", limit, spec.Warn); out != nil {
 			return out
 		}
-		if present := w.rec.Spec.TimeLimitNs; present == 0 || limit <= present {
+		if present := spec.TimeLimitNs; present == 0 || limit <= present {
 			return nil // The world gains no time.
 		}
 	}
 	if s.entry.rights.IsAdmin() {
 		return nil
 	}
-	return s.checkTeamTime("time_limit_ns", w.rec.Team, w.rec.Spec, limit)
+	return s.checkTeamTime("time_limit_ns", team, spec, limit)
 }
 
 // checkTimeLimit refuses a limit that is out of range, or that leaves no time before its warning.
@@ -219,11 +247,29 @@ func checkTimeLimit(field string, limit int64, warning *musterv1.TimeWarning) *m
 	return nil
 }
 
-// changeTimeLimit stores a new limit of w, which has run for the time used. A limit of 0 also
-// removes the warning and the requeues from the spec.
+// changeTimeLimit stores a new limit of w, which has run for the time used.
 func (s *State) changeTimeLimit(w *world, limit, used int64) {
-	choose := func(chosen *musterv1.WorldRecord_Submitted) {
-		if s.checkTeamTime("", w.rec.Team, w.rec.Spec, limit) != nil {
+	choose := s.chooseTimeLimit(w.rec.Team, w.rec.Spec, limit)
+	s.noteChoice(w, choose)
+	s.keepTimeLimitInJob(w, choose)
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		setTimeLimit(rec.Spec, limit)
+		if limit == 0 {
+			rec.Warned = 0
+		} else if used < limit-rec.Spec.GetWarn().GetBeforeNs() {
+			rec.Warned = 0 // The time of the warning is in the future, so the world is warned again.
+		}
+	})
+	s.armTimeLimit(w)
+	s.cutStop(w)
+	s.reviewMove(w)
+	s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT, describeTimeLimit(limit))
+}
+
+// chooseTimeLimit returns how a new limit for a spec changes the choices of its owner.
+func (s *State) chooseTimeLimit(team string, spec *musterv1.WorldSpec, limit int64) func(*musterv1.WorldRecord_Submitted) {
+	return func(chosen *musterv1.WorldRecord_Submitted) {
+		if s.checkTeamTime("", team, spec, limit) != nil {
 			return // The rest of a grant is no choice.
 		}
 		chosen.TimeLimitNs = limit
@@ -234,26 +280,22 @@ func (s *State) changeTimeLimit(w *world, limit, used int64) {
 			chosen.RequeueAtLimit = 0
 		}
 	}
-	s.noteChoice(w, choose)
-	s.keepTimeLimitInJob(w, choose)
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Spec.TimeLimitNs = limit
-		if limit == 0 {
-			rec.Spec.Warn = nil
-			rec.Spec.RequeueAtLimit = 0
-			rec.Warned = 0
-		} else if used < limit-rec.Spec.GetWarn().GetBeforeNs() {
-			rec.Warned = 0 // The time of the warning is in the future, so the world is warned again.
-		}
-	})
-	s.armTimeLimit(w)
-	s.cutStop(w)
-	s.reviewMove(w)
-	text := "it has no time limit now"
-	if limit != 0 {
-		text = fmt.Sprintf("its time limit is %v now", nanoseconds(limit))
+}
+
+// setTimeLimit writes a limit to a spec. A limit of 0 also removes the warning and the requeues.
+func setTimeLimit(spec *musterv1.WorldSpec, limit int64) {
+	spec.TimeLimitNs = limit
+	if limit == 0 {
+		spec.Warn = nil
+		spec.RequeueAtLimit = 0
 	}
-	s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT, text)
+}
+
+func describeTimeLimit(limit int64) string {
+	if limit == 0 {
+		return "it has no time limit now"
+	}
+	return fmt.Sprintf("its time limit is %v now", nanoseconds(limit))
 }
 
 // A requeue has two halves. endTurn stops the ranks. When they have ended, nextAttempt calls

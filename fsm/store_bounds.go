@@ -169,6 +169,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		fits(w.Submitted, 0) &&
 		s.hasValidUserFields(w) &&
 		s.fitsLateHosts(w.LateHosts) &&
+		fitsDeferral(w.Deferral, w.Ended == 0 && w.Spec.GetExec() != nil) &&
 		s.hasValidUpload(w) &&
 		s.fitsElastic(w) &&
 		s.fitsLedger(w.Ledger) &&
@@ -424,6 +425,8 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 		s.fitsJobRestarts(rec) &&
 		fitsTaskHosts(rec.TaskHosts) &&
 		fitsTerms(rec) &&
+		fitsSubmittedLimits(rec) &&
+		fitsDeferral(rec.Deferral, rec.Ended == 0) && !rec.Deferral.GetByArray() &&
 		s.arePast(rec.TaskStartedNs) &&
 		fitsTotals(rec.Totals)
 	if !ok {

@@ -472,6 +472,9 @@ func (s *State) checkWaiting(w *world) error {
 	if !slices.Equal(vacant, w.vacant) || needsDemand != (w.demand != nil) {
 		return fmt.Errorf("world %s wants hosts for places %v, but waits for %v", w.rec.World, vacant, w.vacant)
 	}
+	if w.isDeferredAndWaits() && (w.places.Len() > 0 || w.rec.Claim != nil || w.rec.Recalls) {
+		return fmt.Errorf("world %s may not ask for the hosts that it lacks, but keeps others", w.rec.World)
+	}
 	canBeInGang := w.places.Len() == 0 && w.rec.Spec.GetExec() != nil
 	if w.rec.Gang != 0 && !canBeInGang {
 		return fmt.Errorf("world %s is in a gang, but has hosts or no program", w.rec.World)
@@ -679,7 +682,8 @@ func (s *State) checkJobs() error {
 			isGone := !isLiving[a.Generation] && s.byGeneration[a.Generation] == nil
 			return isGone || s.awaitsLostPart(j, a)
 		})
-		eitherRunsOrWaits := j.hasWorlds() != j.awaitsOthers()
+		hasEarlyTasks := j.isArray() && j.hasWorlds() && j.roles[0].askingTasks() == 0 && s.follows(jobsMayBeDeferred)
+		eitherRunsOrWaits := j.hasWorlds() != j.awaitsOthers() || hasEarlyTasks
 		isStuck := waitsInVain || s.awaitsLostNamesake(j, isLiving) || !eitherRunsOrWaits
 		if isStuck && !j.hasEnded() {
 			return fmt.Errorf("job %s is %s, but must either have worlds or wait for a living one",

@@ -31,7 +31,8 @@ import (
 // a host stands between two calls: withdrawRoom takes the host out of those indexes, and offerRoom
 // computes its room and puts it back.
 //
-// A world is in pool.waiting exactly while it has vacant places (updateWaiting).
+// A world is in pool.waiting exactly while it has vacant places (updateWaiting), even if it may
+// not ask for hosts (rules_pool_deferral.go).
 //
 // The leader's scheduler keeps a copy of the pool, so that it can plan without the state's lock.
 // Each entry names the hosts and worlds that it has changed (PoolChanges), and the scheduler reads
@@ -59,6 +60,8 @@ type pool struct {
 	victims btree.Set[uint64]
 	// growing has the generations of the worlds with a growth and an image.
 	growing btree.Set[uint64]
+	// deferrals has the worlds and jobs that may not ask for hosts.
+	deferrals deferralIndex
 
 	// These fields serve the rules of version 1, in rules_pool_version1.go.
 	demands []*countedDemand // of the waiting worlds
@@ -79,6 +82,8 @@ func newPool() pool {
 		classes:  map[profile]*hostClass{},
 		open:     btree.NewBTreeGOptions(compareOpen, options),
 		waiting:  btree.NewBTreeGOptions(compareWaiting, options),
+
+		deferrals: newDeferralIndex(),
 	}
 }
 

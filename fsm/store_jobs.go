@@ -77,7 +77,9 @@ type role struct {
 	queued btree.Set[uint32]         // the positions of the worlds that wait for hosts and have none
 	next   uint32                    // no smaller position is waiting
 
-	unstarted  btree.Set[uint32] // the part of queued that is tasks that have not run yet
+	deferred   btree.Set[uint32] // the part of queued that may not ask for hosts
+	limited    btree.Set[uint32] // the part of deferred that only its array defers
+	unstarted  btree.Set[uint32] // the part of queued that is tasks that ask for their first hosts
 	regrouping btree.Set[uint64] // the generations of the worlds that give way
 
 	failing btree.Map[uint32, *world] // the part of worlds that is to end as Failed
@@ -310,6 +312,7 @@ func (s *State) updateJob(j *job, change func(rec *musterv1.JobRecord)) {
 func (s *State) putJob(j *job, rec *musterv1.JobRecord) {
 	s.jobs.footprint = s.jobs.footprint.plus(footprintOfJob(j.rec), -1).plus(footprintOfJob(rec), +1)
 	s.jobs.moveBehindNamesake(j, rec)
+	s.pool.deferrals.replaceBegin(rec.Generation, j.rec.GetDeferral(), rec.Deferral)
 	j.rec = rec
 	for _, r := range j.roles {
 		r.size = sizeOfRole(rec.Spec, r.spec())
@@ -398,10 +401,12 @@ func (r *role) indexWorld(position uint32, w *world) {
 	} else {
 		r.queued.Delete(position)
 	}
+	r.indexDeferral(position, w)
 	// An update or a restart begins a new attempt also for a task that only waits.
 	hadFreshTime := w.rec.Requeues+w.rec.AskedRequeues > 0 || w.rec.Totals.GetEarlierRanNs() > 0
 	hasNeverRun := w.rec.RanNs == 0 && w.rec.RunningSinceNs == 0 && !hadFreshTime
-	if r.job.isArray() && r.queued.Contains(position) && (w.rec.Attempt <= 1 || hasNeverRun) {
+	asksForHosts := r.queued.Contains(position) && !r.deferred.Contains(position)
+	if r.job.isArray() && asksForHosts && (w.rec.Attempt <= 1 || hasNeverRun) {
 		r.unstarted.Insert(position)
 	} else {
 		r.unstarted.Delete(position)

@@ -92,6 +92,7 @@ func (s *State) addWorld(name string, generation uint64, w *world) {
 	s.names.Insert(name)
 	s.generations.Insert(generation)
 	s.indexLease(w.rec)
+	s.pool.deferrals.replaceWorld(nil, w.rec)
 }
 
 // indexLease notes a world with a lease, unless its job stands for it. rec may be nil.
@@ -110,6 +111,7 @@ func (s *State) updateWorld(w *world, change func(rec *musterv1.WorldRecord)) {
 
 // putWorld stores the record of w. The scheduler learns of the change if w has or wants hosts.
 func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
+	s.pool.deferrals.replaceWorld(w.rec, rec)
 	w.rec = rec
 	s.indexLease(rec)
 	if w.places.Len() > 0 || len(w.vacant) > 0 {
@@ -129,6 +131,7 @@ func (s *State) dropWorld(w *world) {
 	s.endWait(w)
 	s.hosted -= hostedRanks(w.rec.Spec)
 	s.pool.victims.Delete(w.rec.Generation)
+	s.pool.deferrals.replaceWorld(w.rec, nil)
 	delete(s.worlds, w.rec.World)
 	delete(s.byGeneration, w.rec.Generation)
 	s.names.Delete(w.rec.World)

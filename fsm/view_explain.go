@@ -76,7 +76,9 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 		return r, 0
 	default:
 		s.explainRefusedHost(r, rights, rec)
-		return r, s.explainWorld(r, w)
+		next = s.explainWorld(r, w)
+		s.explainDeferral(r, rights, rec)
+		return r, next
 	}
 }
 
@@ -226,6 +228,11 @@ func (s *State) explainPart(rights Rights, q *musterv1.ExplainRequest) *musterv1
 	view := &musterv1.WorldView{World: p.name(), Team: j.Team, Owner: j.Owner, Condition: s.conditionOfPart(p)}
 	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
 	addNote(r, "it is a %s of job %s, and does not run now; see `muster job get %[2]s`", p.kind(), j.Spec.Job)
+	view.Deferral = p.role.deferralAt(p.position)
+	if rights.PermitPrivate("read", p.role.job.asWorld()) != nil || !rights.covers(j.Team) {
+		view.Deferral = concealedDeferral(view.Deferral) // Conceal needs a spec, which this view lacks.
+	}
+	s.explainDeferral(r, rights, p.role.job.asWorld())
 	return r
 }
 

@@ -176,6 +176,7 @@ func (s *State) Tasks(rights Rights, q *musterv1.TasksRequest) (*musterv1.TasksR
 			if !q.OnlyFailed || isFailedOrStopped {
 				page.Tasks = append(page.Tasks, &musterv1.TasksResponse_Task{
 					Index: index, Status: status, Code: code, Failure: r.outcomeAt(position).failure(),
+					Deferral: withoutHoldTexts(r.deferralAt(position)),
 				})
 			}
 		}

@@ -117,18 +117,30 @@ type PoolPlace struct {
 	Room Room
 }
 
-// PoolWorld returns the world of a generation. ok is false unless it has hosts or wants some.
+// PoolWorld returns the world of a generation. ok is false unless it has hosts or asks for some.
 func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	w := s.byGeneration[generation]
-	if w == nil || w.places.Len()+len(w.vacant) == 0 {
+	if w == nil {
 		return PoolWorld{}, false
 	}
+	var asked []uint32
+	if MayAskForHosts(w.rec) {
+		asked = w.vacant
+	}
+	if w.places.Len()+len(asked) == 0 {
+		return PoolWorld{}, false
+	}
+	return s.viewPoolWorld(w, asked), true
+}
+
+// viewPoolWorld describes w as a world that asks for hosts for some places.
+func (s *State) viewPoolWorld(w *world, vacant []uint32) PoolWorld {
 	pw := PoolWorld{
 		Record:       w.rec,
 		Places:       make([]PoolPlace, 0, w.places.Len()),
 		Held:         w.allocation,
 		Role:         s.poolRole(w),
-		Vacant:       w.vacant,
+		Vacant:       vacant,
 		KeepsMinimum: s.keepsMinimum(w),
 	}
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
@@ -142,7 +154,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 		pw.StopsByNs = min(pw.StopsByNs, at)
 	}
 	pw.GoneByNs = min(pw.StopsByNs, s.stopEndWithoutLeases(w))
-	waits := len(w.vacant) > 0
+	waits := len(vacant) > 0
 	wantsToMove := w.rec.Stop == 0 && w.rec.Move.GetRoom() != musterv1.PlannedMove_ROOM_UNSPECIFIED
 	if waits || wantsToMove || w.rec.Spec.GetElastic() != nil {
 		for _, h := range w.reserved.Values() {
@@ -159,7 +171,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 		pw.FollowsTask = s.followsNextTask(w)
 		pw.Replaces = s.awaitsReplacement(w)
 	}
-	return pw, true
+	return pw
 }
 
 // taskAgesSinceNs returns when the array of w has last started a task, or when w began to wait if
@@ -178,12 +190,12 @@ func (s *State) taskAgesSinceNs(w *world) int64 {
 // awaitsReplacement reports whether the previous attempt of w has ended with the loss of room.
 func (s *State) awaitsReplacement(w *world) bool {
 	causes := w.rec.EarlierCauses
-	if len(causes) == 0 || !LosesRoom(causes[len(causes)-1]) {
+	hasRejoinedQueue := w.rec.DeferredAttempt == w.rec.Attempt
+	if len(causes) == 0 || hasRejoinedQueue || !LosesRoom(causes[len(causes)-1]) {
 		return false
 	}
 	r, _ := s.roleOf(w.rec)
-	hasHadHosts := w.rec.ChargedNs != 0
-	if r == nil || hasHadHosts {
+	if r == nil || w.hasHadHosts() {
 		return true
 	}
 	// A new world inherits the causes of its name, also those of older restarts of its job.
@@ -342,7 +354,7 @@ func (s *State) Generation(name string) uint64 {
 	return 0
 }
 
-// FirstQueued returns the generation of the first world of a job that waits for hosts, or 0 if
+// FirstQueued returns the generation of the first world of a job that asks for hosts, or 0 if
 // there is none.
 func (s *State) FirstQueued(name string, generation uint64) uint64 {
 	j := s.job(name)
@@ -350,9 +362,10 @@ func (s *State) FirstQueued(name string, generation uint64) uint64 {
 		return 0
 	}
 	for _, r := range j.roles {
-		if position, ok := r.queued.Min(); ok {
-			w, _ := r.worlds.Get(position)
-			return w.rec.Generation
+		for position := range r.queued.Scan {
+			if w, _ := r.worlds.Get(position); MayAskForHosts(w.rec) {
+				return w.rec.Generation
+			}
 		}
 	}
 	return 0

@@ -492,6 +492,7 @@ func (c capturedWorld) view() *musterv1.WorldView {
 	v.Wanted, _ = wantedSize(rec.Spec)
 	v.RunStartedUnixMs = runStartMs(rec, c.clockNs)
 	v.Bill = c.bill
+	v.Deferral = rec.Deferral
 	v.Slow = slowRankOf(rec)
 	v.Failure = failureOf(rec.Condition.GetStatus(), rec.FirstCause)
 	if c.hidesURL {

@@ -50,7 +50,7 @@ func (l *leadership) tick() {
 	isDue := false
 	l.state.Read(func(s *fsm.State) {
 		_, hasAllowances := s.NextAllowanceEnd()
-		needsClock := hasTimers || hasAllowances || s.AccessExpires() || s.WallMs() > l.wallMs()
+		needsClock := hasTimers || hasAllowances || s.AccessExpires() || s.AwaitsBeginTime() || s.WallMs() > l.wallMs()
 		mayWait := isQuiet && silence < l.idleInterval(s)
 		isDue = needsClock && !mayWait
 	})

@@ -51,7 +51,8 @@ func (w *world) leavesAs(o *world) bool {
 		return w == o
 	}
 	a, b := w.Record, o.Record
-	return a.Stop == b.Stop && a.Dismissed == b.Dismissed && a.Move.GetRoom() == b.Move.GetRoom()
+	return a.Stop == b.Stop && a.Dismissed == b.Dismissed && a.Move.GetRoom() == b.Move.GetRoom() &&
+		fsm.MayAskForHosts(a) == fsm.MayAskForHosts(b)
 }
 
 // leavesWithJob reports whether only a restart of its job can start the leaving world w again.
@@ -101,6 +102,8 @@ func (p *pass) addStandIns() {
 func (p *pass) standInFor(w *world) (next *world) {
 	switch {
 	case w.Record.Preemption != nil: // it gives up all its hosts, and is no replacement
+		return nil
+	case !fsm.MayAskForHosts(w.Record): // it gives up all its hosts, and does not join the queue
 		return nil
 	case w.leavesWithJob():
 		next = p.standInForJob(w.jobOf())

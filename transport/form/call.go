@@ -36,7 +36,7 @@ func stop(q *musterv1.StopRequest) error {
 }
 
 func restart(q *musterv1.RestartRequest) error {
-	if err := cmp.Or(write(q, q.GetMeta()), world("world", q.GetWorld()), update(q)); err != nil {
+	if err := cmp.Or(write(q, q.GetMeta()), world("world", q.GetWorld()), update(q), hold("hold", q.GetHold())); err != nil {
 		return err
 	}
 	ranks := q.GetRanks()
@@ -47,6 +47,8 @@ func restart(q *musterv1.RestartRequest) error {
 		return Invalid("resume", "requires all, and cannot be combined with exec")
 	case q.GetRequeue() && (!q.GetAll() || q.GetExec() != nil || q.GetResume() != nil):
 		return Invalid("requeue", "requires all, and cannot be combined with exec or resume")
+	case q.GetHold() != nil && !q.GetRequeue():
+		return Invalid("hold", "requires requeue")
 	case len(ranks) > maxRestarted:
 		return Invalid("ranks", "%d: at most %d; set all, or send several requests", len(ranks), maxRestarted)
 	}

@@ -19,7 +19,7 @@ const maxPatterns = 100
 func jobRequest(m proto.Message) error {
 	switch q := m.(type) {
 	case *musterv1.SubmitJobRequest:
-		return submitJob(q)
+		return cmp.Or(submitJob(q), hold("deferral.hold", q.GetDeferral().GetHold()))
 	case *musterv1.ChangeJobRequest:
 		if q.GetChange() == nil {
 			return Invalid("change", "is missing: set stop, scale, retry or delete")

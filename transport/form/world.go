@@ -35,14 +35,14 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 	}
 	if q.GetAgain() {
 		// Omits 35 fields.
-		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 || q.LabelsOnly {
+		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 || q.LabelsOnly || q.Deferral != nil {
 			return Invalid("again", "the world runs again unchanged: set only spec.world")
 		}
 		return cmp.Or(write(q, q.GetMeta()), world("spec.world", spec.GetWorld()))
 	}
 	if q.GetLabelsOnly() {
 		// Omits 35 fields.
-		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || q.ReplaceEnded {
+		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || q.ReplaceEnded || q.Deferral != nil {
 			return Invalid("labels_only", "the world stays as it is: set only spec.world, labels and label_revision")
 		}
 		return cmp.Or(write(q, q.GetMeta()), world("spec.world", spec.GetWorld()), labels("labels", q.GetLabels()))
@@ -59,6 +59,7 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 		labels("spec.on", spec.GetOn()), text("spec.same", spec.GetSame(), maxName), logFile(spec),
 		receiver("spec.notify", spec.GetNotify()), wrap("spec.needs", fsm.ValidateFeatures(spec.GetNeeds())),
 		hostLists(spec), callerLease(spec.GetLease()), wrap("spec.mail", fsm.ValidateMail(spec.GetMail())),
+		hold("deferral.hold", q.GetDeferral().GetHold()),
 	)
 }
 

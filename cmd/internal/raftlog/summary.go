@@ -96,6 +96,8 @@ func subject(c *musterv1.Command) (text string, ok bool) {
 		text = name(b.SetTimeLimit.World)
 	case *musterv1.Command_SetPriority:
 		text = fmt.Sprintf("%s: %d", name(b.SetPriority.Name), b.SetPriority.Priority)
+	case *musterv1.Command_Defer:
+		text = name(b.Defer.Name) + ": " + chosenField(b.Defer, "change")
 	case *musterv1.Command_SubmitJob:
 		text = name(b.SubmitJob.Spec.GetJob())
 	case *musterv1.Command_ChangeJob:

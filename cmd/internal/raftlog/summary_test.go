@@ -96,7 +96,7 @@ func TestSummary_ShowsOnlyAllowedFields(t *testing.T) {
 	}
 	require.ElementsMatch(t, strings.Fields(`Caller.name Caller.address ProcRef.world RankRuns.world JoinRequest.world JoinRequest.machine
 		WorldSpec.world StopRequest.worlds RestartRequest.world DeleteWorldRequest.world SetTimeLimitRequest.world
-		SetPriorityRequest.name JobSpec.job ChangeJobRequest.job ExecRecord.world Reseal.world
+		SetPriorityRequest.name DeferRequest.name JobSpec.job ChangeJobRequest.job ExecRecord.world Reseal.world
 		TermStart.node TermStart.server_id NodeRecord.name SettingChange.name SetTeamRequest.team ScheduleHostRequest.host
 		SetGroupRuleRequest.group VouchRequest.unix_user
 		ScheduleHostRequest.hosts InviteRequest.name TakeRequest.machine RevokeRequest.name`), slices.Collect(maps.Keys(shown)),
