@@ -64,6 +64,7 @@ func JobDetails(t *Buffer, nowUnixMs int64, job *musterv1.JobView, failed []*mus
 		{"Since", agoText(nowUnixMs, c.GetSinceUnixMs(), 0) + UTCText(c.GetSinceUnixMs(), " ago (2006-01-02 15:04:05 UTC)")},
 		{"Reason", c.GetReason()},
 	}
+	pairs = append(pairs, deferralPairs(job.GetDeferral())...)
 	optional := func(name, value string) {
 		if value != "" {
 			pairs = append(pairs, [2]string{name, value})
@@ -125,6 +126,8 @@ func dependenciesText(spec *musterv1.JobSpec) string {
 	var items []string
 	for _, d := range spec.GetAfter() {
 		switch {
+		case d.GetOnStart():
+			items = append(items, d.GetName()+" (its start)")
 		case d.GetAnyEnd():
 			items = append(items, d.GetName()+" (any end)")
 		case d.GetOnlyFailure():

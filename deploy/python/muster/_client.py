@@ -143,14 +143,15 @@ class Client:
         self, command: Sequence[StrPath] = (), *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes = ..., at_once: int | None = ..., after: _After = ..., after_any: _After = ...,
-        after_failure: _After = ..., after_namesakes: bool = ..., max_failed: int | None = ..., **settings: Unpack[SubmitSettings],
+        after_failure: _After = ..., after_namesakes: bool = ..., max_failed: int | None = ..., after_start: _After = ...,
+        **settings: Unpack[SubmitSettings],
     ) -> JobSet: ...
 
     def submit(
         self, command: Sequence[StrPath] = (), *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes | None = None, at_once: int | None = None, after: _After | None = None, after_any: _After | None = None,
-        after_failure: _After | None = None, after_namesakes: bool = False, max_failed: int | None = None,
+        after_failure: _After | None = None, after_namesakes: bool = False, max_failed: int | None = None, after_start: _After | None = None,
         **settings: Unpack[SubmitSettings],
     ) -> Job | JobSet:
         """Run a program on the pool, in this process's directory and with its environment, as `muster submit` does.
@@ -171,10 +172,14 @@ class Client:
         array, such as range(100) or "0-99%8", runs the program once for each index, and at_once limits how many run together.
         max_failed aborts the array after that many failed tasks.
         after waits until jobs or worlds have completed, after_any for any end, and after_failure for any other end.
-        after_namesakes waits for your earlier jobs of the same name. With one of these, the result is a JobSet.
+        after_start waits only for their start. after_namesakes waits for your earlier jobs of the same name. With one of
+        these, the result is a JobSet.
+
+        hold keeps the job out of the queue until its release(). begin is its earliest start: a datetime, a delay, or a text
+        such as "18:00" or "tomorrow". A time without a zone is local.
         """
         of_job: dict[str, Any] = {"array": array, "at_once": at_once, "max_failed": max_failed, "after": after, "after_any": after_any}
-        of_job |= {"after_failure": after_failure, "after_namesakes": after_namesakes or None}
+        of_job |= {"after_failure": after_failure, "after_start": after_start, "after_namesakes": after_namesakes or None}
         if any(value is not None for value in of_job.values()):
             keys = {**settings, **of_job, "command": to_words(command), "name": name, "upload": upload, "export": export}
             return self.submit_job(keys, wait=wait, on_progress=on_progress)
