@@ -158,7 +158,9 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return s.permitChange(r, "restart", q.GetWorld())
 	case *musterv1.SetTimeLimitRequest:
-		return s.permitChange(r, "update", q.GetWorld())
+		return s.permitSetTimeLimit(r, q)
+	case *musterv1.DeferRequest:
+		return s.permitDefer(r, q)
 	case *musterv1.SetPriorityRequest:
 		return s.permitSetPriority(r, q)
 	case *musterv1.SetTeamRequest:

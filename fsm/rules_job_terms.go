@@ -205,6 +205,9 @@ func (s *State) jobSpecToRepeat(j *job) *musterv1.JobSpec {
 			spec.Roles[i].World.Priority = s.priorityToRepeat(j.rec.Team, j.rec.Owner, priority)
 		}
 	}
+	for i, chosen := range j.rec.SubmittedLimits {
+		setChosenLimit(spec.Roles[i].World, proto.CloneOf(chosen))
+	}
 	s.renewRatesOfRoles(spec, j.rec.Team)
 	return spec
 }
@@ -219,5 +222,6 @@ func (s *State) renewEndedArray(j *job, rec *musterv1.JobRecord) {
 		rec.Spec = s.jobSpecToRepeat(j)
 		rec.SubmittedPriorities = nil
 		rec.PriorityByAllowance = s.restsOnAllowance(rec.Team, rec.Owner, highestPriority(rec.Spec))
+		rec.SubmittedLimits = nil
 	}
 }

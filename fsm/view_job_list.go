@@ -500,7 +500,7 @@ func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, l *JobList) *muste
 	isEmpty := w != nil && w.joined == 0 && w.places.Len() == 0
 	hasNeverRun := rec.Totals != nil && rec.Totals.StartedUnixMs == 0 && rec.PlacedNs == 0 && rec.Attempt <= 1
 	isPending := rec.Condition.Status == musterv1.Status_STATUS_PENDING
-	if !isEmpty || !hasNeverRun || !isPending {
+	if !isEmpty || !hasNeverRun || !isPending || !MayAskForHosts(rec) {
 		v := s.summarizeWorld(rec)
 		if rec.LateHosts != nil && rec.Condition.Status == musterv1.Status_STATUS_STARTING {
 			v.Reason = describeLateHosts(rec.LateHosts)
@@ -633,7 +633,7 @@ func (l *JobList) addRedacted(v *musterv1.JobSummary, queued uint64) {
 // it adds up the texts, which is several times as fast as proto.Size.
 func boundSummaryBytes(v *musterv1.JobSummary) int {
 	const numbersAndTags, tagsOfLabel = 96, 9
-	hasMessages := v.Parts != nil || v.Account != nil || v.Batch != nil || v.LatestRun != nil || v.Bill != nil
+	hasMessages := v.Parts != nil || v.Account != nil || v.Batch != nil || v.LatestRun != nil || v.Bill != nil || v.Deferral != nil
 	if v.Status != musterv1.Status_STATUS_PENDING || v.StartedUnixMs != 0 || hasMessages {
 		return proto.Size(v)
 	}
@@ -651,7 +651,7 @@ func boundSummaryBytes(v *musterv1.JobSummary) int {
 func (s *State) QueuedWorld(v *musterv1.JobSummary) uint64 {
 	if w := s.byGeneration[v.GetGeneration()]; w != nil {
 		waitsForHosts := len(w.vacant) > 0 && w.rec.PausedUntilNs == 0 && w.rec.Stop == 0
-		if waitsForHosts {
+		if waitsForHosts && MayAskForHosts(w.rec) {
 			return v.Generation
 		}
 	}

@@ -21,8 +21,8 @@ import (
 //	JobSummary   its command line, and the account, QOS and comment of its batch record
 //	ProcView     its last lines, the causes of its failed actors, and the notes of its standby
 //
-// The first three also lose their private labels (rules_access_private_labels.go), and the finding
-// of their trouble.
+// The first three also lose their private labels (rules_access_private_labels.go), the finding of
+// their trouble, and the reason of their hold.
 //
 // The leader adds reasons and findings to the summaries of a listing, also to those of other teams.
 // So Conceal redacts those summaries again (view_visibility.go).
@@ -170,6 +170,7 @@ func (s *State) worldOfMember(p *musterv1.ProcRef) *musterv1.WorldRecord {
 
 func concealWorld(v *musterv1.WorldView) {
 	v.Spec = concealedSpec(v.Spec)
+	v.Deferral = concealedDeferral(v.Deferral)
 	v.Trouble = concealedTrouble(v.Trouble)
 	v.Labels = withoutPrivateLabels(v.Labels)
 	v.FirstCause = concealedCause(v.FirstCause)
@@ -184,6 +185,7 @@ func concealWorld(v *musterv1.WorldView) {
 }
 
 func concealJob(v *musterv1.JobView) {
+	v.Deferral = concealedDeferral(v.Deferral)
 	v.Trouble = concealedTrouble(v.Trouble)
 	v.Spec = proto.CloneOf(v.Spec)
 	for _, role := range v.Spec.GetRoles() {
@@ -195,6 +197,7 @@ func concealJob(v *musterv1.JobView) {
 
 func concealSummary(v *musterv1.JobSummary) {
 	v.Command = privateText
+	v.Deferral = concealedDeferral(v.Deferral)
 	v.Trouble = concealedTrouble(v.Trouble)
 	v.Labels = withoutPrivateLabels(v.Labels)
 	if v.Batch != nil {

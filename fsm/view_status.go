@@ -65,7 +65,7 @@ func (s *State) PoolStatus() *musterv1.PoolStatus {
 func (read StepReader) PoolStatus() (*musterv1.PoolStatus, error) {
 	p := &musterv1.PoolStatus{}
 	collect := func(s *State) []uint32 {
-		p.WaitingWorlds = uint32(s.pool.waiting.Len())
+		p.WaitingWorlds = uint32(s.pool.waiting.Len() - len(s.DeferredWorlds()))
 		return unsortedKeys(s.pool.hosts)
 	}
 	err := visitInSteps(read, collect, func(s *State, number uint32) int {

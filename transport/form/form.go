@@ -88,6 +88,8 @@ func Check(m proto.Message) error {
 		return cmp.Or(write(m, m.GetMeta()), text("team", m.GetTeam(), maxName))
 	case *musterv1.SetPriorityRequest:
 		return cmp.Or(write(m, m.GetMeta()), world("name", m.GetName()))
+	case *musterv1.DeferRequest:
+		return deferRequest(m)
 	case *musterv1.SetTimeLimitRequest:
 		return cmp.Or(write(m, m.GetMeta()), world("world", m.GetWorld()))
 	case *musterv1.FindArchiveRequest, *musterv1.DownloadArchiveRequest, *musterv1.HeldArchivesRequest, *musterv1.CopyArchiveRequest,
