@@ -228,3 +228,26 @@ func (r *Rehearsal) HasWaiting() bool {
 	lacksHosts := func(w *world) bool { return w.places.Len() == 0 && w.rec.Spec.GetExec() != nil }
 	return slices.ContainsFunc(unsorted(nil, s.byGeneration), lacksHosts)
 }
+
+// Dates returns the future times of the cluster clock at which a begin time passes or an allowance
+// ends. Those have no timers, since each entry compares them with the wall clock.
+func (r *Rehearsal) Dates() (atNs []int64) {
+	s := r.State
+	add := func(unixMs int64) {
+		if aheadMs := unixMs - s.core.WallMs; unixMs != 0 && aheadMs > 0 {
+			atNs = append(atNs, (s.core.ClockNs/millisecond+min(aheadMs, year/millisecond))*millisecond)
+		}
+	}
+	for _, w := range s.worldsFrom("") {
+		add(w.rec.Deferral.GetBeginUnixMs())
+	}
+	for _, j := range s.jobs.byName.Scan {
+		add(j.rec.Deferral.GetBeginUnixMs())
+	}
+	for _, team := range s.teams.Scan {
+		for _, allowance := range team.Limits.GetAllowances() {
+			add(allowance.UntilUnixMs)
+		}
+	}
+	return atNs
+}

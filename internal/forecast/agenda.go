@@ -37,11 +37,12 @@ const (
 	pausesPerWait     = 20
 )
 
-// appointment is the assumed end of a world, or a timer of the state.
+// appointment is the assumed end of a world, or a timer of the state. If it is neither, it is a
+// date, for which the clock only has to move.
 type appointment struct {
 	atNs      int64
-	completes uint64 // a generation; 0 for a timer
-	timer     fsm.Timer
+	completes uint64 // a generation, or 0
+	timer     *fsm.Timer
 }
 
 // agenda is a heap with the earliest appointment first. Some of them may have become void.
@@ -67,24 +68,27 @@ func (r *run) await(timer fsm.Timer) {
 	}
 	if deadlineNs, ok := r.rehearsal.State.Deadline(timer); ok {
 		// A timer is due once the clock has passed its deadline.
-		r.agenda.add(appointment{atNs: max(deadlineNs, r.nowNs) + 1, timer: timer})
+		r.agenda.add(appointment{atNs: max(deadlineNs, r.nowNs) + 1, timer: &timer})
 	}
 }
 
 // isDue reports whether an appointment still holds for its time.
 func (r *run) isDue(a appointment) bool {
-	if a.completes != 0 {
+	switch {
+	case a.completes != 0:
 		return r.stays.endsAt(a.completes, a.atNs)
+	case a.timer != nil:
+		deadlineNs, ok := r.rehearsal.State.Deadline(*a.timer)
+		return ok && deadlineNs < a.atNs
 	}
-	deadlineNs, ok := r.rehearsal.State.Deadline(a.timer)
-	return ok && deadlineNs < a.atNs
+	return true
 }
 
 // nextAppointmentNs returns when the state changes next without a plan; math.MaxInt64 for never.
 func (r *run) nextAppointmentNs() int64 {
 	for len(r.agenda) > 0 && !r.isDue(r.agenda[0]) {
-		if void := heap.Pop(&r.agenda).(appointment); void.completes == 0 {
-			r.await(void.timer) // its deadline may have become later
+		if void := heap.Pop(&r.agenda).(appointment); void.timer != nil {
+			r.await(*void.timer) // its deadline may have become later
 		}
 	}
 	if len(r.agenda) == 0 {
@@ -98,10 +102,11 @@ func (r *run) keepAppointments(atNs int64) error {
 	var completed []uint64
 	var timers []fsm.Timer
 	for r.nextAppointmentNs() == atNs {
-		if a := heap.Pop(&r.agenda).(appointment); a.completes != 0 {
+		switch a := heap.Pop(&r.agenda).(appointment); {
+		case a.completes != 0:
 			completed = append(completed, a.completes)
-		} else {
-			timers = append(timers, a.timer)
+		case a.timer != nil:
+			timers = append(timers, *a.timer)
 		}
 	}
 	r.nowNs = atNs
@@ -112,7 +117,7 @@ func (r *run) keepAppointments(atNs int64) error {
 	return r.play(completed, &musterv1.Command{Body: &musterv1.Command_Due{Due: due}})
 }
 
-// advance moves the run to its next plan. It returns false if it has reached the horizon.
+// advance moves the run to its next plan or appointment. It returns false if it has reached the horizon.
 func (r *run) advance() (more bool, _ error) {
 	horizonNs := r.fromNs + int64(Horizon)
 	nextNs := r.nextAppointmentNs()
@@ -125,7 +130,8 @@ func (r *run) advance() (more bool, _ error) {
 	case nextNs > horizonNs:
 		return false, nil
 	}
-	planNs := min(max(nextNs, r.plan.NowNs+r.pauseNs()), horizonNs)
+	pauseNs := r.pauseNs()
+	planNs := min(max(nextNs, r.plan.NowNs+pauseNs), horizonNs)
 	for ; nextNs <= planNs && r.spent < r.budget; nextNs = r.nextAppointmentNs() {
 		if err := r.keepAppointments(nextNs); err != nil {
 			return false, err
@@ -134,7 +140,9 @@ func (r *run) advance() (more bool, _ error) {
 			return false, err
 		}
 	}
-	if r.spent >= r.budget {
+	// Many timers change nothing for the scheduler, and the leader makes no plan for those.
+	needsPlan := r.pool.TakeChanged() || pauseNs > 0
+	if !needsPlan || r.spent >= r.budget {
 		return true, nil
 	}
 	return true, r.decide(r.planAt(planNs))

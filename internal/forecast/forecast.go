@@ -7,6 +7,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/scheduler"
 )
 
 // Horizon is how far a forecast looks ahead.
@@ -24,7 +25,16 @@ type Snapshot struct {
 	outline *fsm.Outline
 	nowNs   int64
 	number  uint64
-	err     error // of Take
+	earlier *scheduler.Result // may be nil
+	err     error             // of Take
+}
+
+// After returns a snapshot that continues from the leader's latest plan. Without that plan, a run
+// begins like a new leader, which does not know the turns that the plan keeps for some worlds.
+func (s *Snapshot) After(plan *scheduler.Result) *Snapshot {
+	after := *s
+	after.earlier = plan
+	return &after
 }
 
 // Take returns a snapshot of a state at a time of the cluster clock. The caller holds the state's

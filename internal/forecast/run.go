@@ -31,7 +31,7 @@ const (
 type run struct {
 	rehearsal *fsm.Rehearsal
 	pool      *scheduler.Pool
-	plan      *scheduler.Result // the latest; nil before the first
+	plan      *scheduler.Result // the latest; nil if there is nothing to plan
 	agenda    agenda
 	stays     *stays
 	hosts     int
@@ -66,11 +66,15 @@ func beginRun(snapshot *Snapshot, runTimes runTimes, budget work, pace func() er
 		pace:      pace,
 	}
 	r.follow(fsm.Effects{Pool: everything, Timers: slices.Collect(s.OtherTimers())})
+	for _, atNs := range rehearsal.Dates() {
+		r.agenda.add(appointment{atNs: atNs})
+	}
 	r.stays.hasBegun = true
 	r.spent = 0
 	if !s.Schedules() || submitted.GetRefusal() != nil {
 		return r, nil
 	}
+	r.plan = snapshot.earlier
 	return r, r.decide(r.planAt(r.nowNs))
 }
 

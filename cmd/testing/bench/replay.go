@@ -32,6 +32,8 @@ type policy struct {
 	// savesEarly lets jobs follow the manual: they also save after their first step, and when they
 	// learn of their preemption.
 	savesEarly bool
+	// forecastEvery, unless it is 0, forecasts one in so many of the jobs that have to wait.
+	forecastEvery int
 }
 
 var policies = []policy{
@@ -54,6 +56,7 @@ type replayed struct {
 	preemptions       int
 	lost, loading     float64 // GPU hours of victims: since their last saves, and to load those
 	completed         int     // the others have reached their limits
+	forecasts         forecasts
 	*fsmtest.Audit
 }
 
@@ -121,13 +124,18 @@ func (how policy) replay(ctx context.Context, trace []job, hosts int, a assumed)
 		a.setTeams(p, hosts)
 	}
 	p.StopTakes, p.OnStart, p.OnStop, p.OnPlan = stopTakes, r.started, r.stopped, r.planned
-	r.Audit = fsmtest.NewAudit(p)
+	if how.forecastEvery == 0 {
+		r.Audit = fsmtest.NewAudit(p)
+	}
+	r.forecasts = newForecasts(how.forecastEvery)
 	startNs := p.ClockNs
 	r.waits, r.endNs = make([]time.Duration, len(trace)), startNs+int64(trace[len(trace)-1].arrives)
 	for i := 0; r.ended < len(trace); i++ {
 		switch {
 		case ctx.Err() != nil:
 			return replayed{}, ctx.Err()
+		case r.forecasts.err != nil:
+			return replayed{}, r.forecasts.err
 		case i < len(trace):
 			p.Run(time.Duration(startNs + int64(trace[i].arrives) - p.ClockNs))
 			r.arrive(&running{job: trace[i], index: i, waitsNs: p.ClockNs})
@@ -171,6 +179,7 @@ func (r *replay) arrive(j *running) {
 		}
 	}
 	r.pool.Create(j.team, j.user, j.spec())
+	r.forecasts.submitted(r.pool, j.job)
 }
 
 // after registers what a job does after some time, unless it has stopped by then.
@@ -186,6 +195,7 @@ func (r *replay) after(j *running, d time.Duration, do func()) {
 func (r *replay) started(world string) {
 	j, p := r.jobs[world], r.pool
 	r.count(j.gpus, -1)
+	r.forecasts.started(j.job, p.ClockNs)
 	r.waits[j.index] += time.Duration(p.ClockNs - j.waitsNs)
 	loads := time.Duration(0)
 	if j.saved > 0 {

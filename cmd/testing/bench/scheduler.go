@@ -23,6 +23,7 @@ import (
 type schedulerConfig struct {
 	seed                 uint64
 	jobs, hosts, changes int
+	forecastEvery        int
 	load                 float64
 	pools, trace, only   string
 	assumed
@@ -38,7 +39,8 @@ func (cfg *schedulerConfig) flags() *flag.FlagSet {
 	f.IntVar(&cfg.teams, "teams", defaults.teams, "number of teams, whose quotas add up to the pool; 0 sets no quotas")
 	f.Float64Var(&cfg.limited, "limits", defaults.limited, "share of the jobs that have a time limit")
 	f.Float64Var(&cfg.preemptible, "preemptible", defaults.preemptible, "share of the jobs that are preemptible")
-	f.StringVar(&cfg.only, "only", "", "the only column to replay, such as WAIT")
+	f.StringVar(&cfg.only, "only", "", "the only column to replay, such as WAIT; "+onlyForecasts+" only scores the forecasts")
+	f.IntVar(&cfg.forecastEvery, "forecast-every", 10, "with -trace, forecast one in so many of the jobs that wait; 0 forecasts none")
 	f.StringVar(&cfg.pools, "pools", "1000,2500,10000", "numbers of hosts, and of waiting worlds, with which decisions are timed")
 	f.IntVar(&cfg.changes, "changes", 300, "timed changes of each pool; 0 or -trace times none")
 	return f
@@ -51,13 +53,20 @@ func (cfg *schedulerConfig) run(ctx context.Context) error {
 		return fmt.Errorf("-hosts is %d and -load is %v: give up to %d hosts, and a load from 0.01 to 100", cfg.hosts, cfg.load, mostHosts)
 	case cfg.teams < 0 || cfg.teams > 100:
 		return fmt.Errorf("-teams is %d: give 0 to 100", cfg.teams)
+	case cfg.forecastEvery < 0:
+		return fmt.Errorf("-forecast-every is %d: give 0 or more", cfg.forecastEvery)
+	case cfg.only == onlyForecasts && (cfg.trace == "" || cfg.forecastEvery == 0):
+		return fmt.Errorf("-only is %s, but nothing is forecast: give -trace, and -forecast-every above 0", onlyForecasts)
 	case !isShare(cfg.limited) || !isShare(cfg.preemptible):
 		return fmt.Errorf("-limits is %v and -preemptible is %v: give shares from 0 to 1", cfg.limited, cfg.preemptible)
 	}
 	if err := cfg.printDecisions(ctx, os.Stdout); err != nil {
 		return err
 	}
-	return cfg.printReplays(ctx, os.Stdout)
+	if err := cfg.printReplays(ctx, os.Stdout); err != nil {
+		return err
+	}
+	return cfg.printForecasts(ctx, os.Stdout)
 }
 
 func (cfg *schedulerConfig) printDecisions(ctx context.Context, out io.Writer) error {
@@ -109,7 +118,8 @@ func (cfg *schedulerConfig) workload() (trace []job, hosts int, err error) {
 }
 
 func (cfg *schedulerConfig) printReplays(ctx context.Context, out io.Writer) error {
-	if cfg.jobs <= 0 && cfg.trace == "" {
+	hasJobs := cfg.jobs > 0 || cfg.trace != ""
+	if !hasJobs || cfg.only == onlyForecasts {
 		return nil
 	}
 	policies := slices.DeleteFunc(slices.Clone(policies), func(how policy) bool { return cfg.only != "" && cfg.only != how.name })

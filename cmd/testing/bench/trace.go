@@ -72,10 +72,11 @@ func (a assumed) newJob(r *rand.Rand, number, poolGPUs int) job {
 	return a.withFlags(r, j, share*float64(poolGPUs))
 }
 
-// ownedJob draws the owner of a job. It also returns the share of its team.
+// ownedJob draws the owner of a job. It also returns the share of its team. The name has no "-"
+// before its number, or else a forecast would take all jobs of an owner for runs of one program.
 func (a assumed) ownedJob(r *rand.Rand, number int) (_ job, share float64) {
 	team := choose(r, a.teams, a.share)
-	return job{name: fmt.Sprint("job-", number), team: teamName(team), user: fmt.Sprint(teamName(team), "-", r.IntN(10))}, a.share(team)
+	return job{name: fmt.Sprint("job", number), team: teamName(team), user: fmt.Sprint(teamName(team), "-", r.IntN(10))}, a.share(team)
 }
 
 // withFlags draws how a job is submitted. One that exceeds its team's quota has to be preemptible.
