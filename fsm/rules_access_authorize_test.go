@@ -99,10 +99,10 @@ func TestAuthorize_MethodsOfEachRole(t *testing.T) {
 		musterv1.Grant_ROLE_HOST:   reads + "Hosts Session ServeExec DownloadArchive",
 		musterv1.Grant_ROLE_PROC:   reads + "Session Join Leave",
 		musterv1.Grant_ROLE_USER: reads + "Hosts OpenBrowser Queue Usage Teams Session Leave " +
-			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SubmitJob ChangeJob SetTimeLimit SetPriority Exec Attend ForecastJob",
+			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SubmitJob ChangeJob SetTimeLimit SetPriority Defer Exec Attend ForecastJob",
 		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost " +
 			"FindArchive UploadArchive DownloadArchive ServeExec " +
-			"Invite List Revoke OpenBrowser Queue Usage Teams SubmitJob ChangeJob SetTimeLimit SetPriority Exec Attend ForecastJob",
+			"Invite List Revoke OpenBrowser Queue Usage Teams SubmitJob ChangeJob SetTimeLimit SetPriority Defer Exec Attend ForecastJob",
 	} {
 		name := fsm.RoleName(role)
 		m.Apply(commandOf(root, &musterv1.InviteRequest{

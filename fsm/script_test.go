@@ -379,6 +379,8 @@ func (s *script) print(a fsm.Applied) string {
 			fmt.Fprintf(&b, "affects %d\n", o.ChangeJob.Affected)
 		case *musterv1.Outcome_SetTeam:
 			b.WriteString(printTeam(o.SetTeam.Team))
+		case *musterv1.Outcome_Defer:
+			fmt.Fprintf(&b, "changed %t, %d running, %d kept\n", o.Defer.Changed, o.Defer.Running, o.Defer.Kept)
 		case *musterv1.Outcome_SetTimeLimit:
 			fmt.Fprintf(&b, "it has run for %v\n", time.Duration(o.SetTimeLimit.TimeUsedNs))
 		case *musterv1.Outcome_ReleaseAlarm:

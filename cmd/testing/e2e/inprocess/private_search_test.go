@@ -30,7 +30,7 @@ import (
 var (
 	readingMethods = strings.Fields(`View Ranks WorldSupervision Logs Dump Stats Watch History ViewStop Hosts Explain Queue Usage Teams
 		Jobs Tasks RoleAddress ListJobs FindJob ForecastJob DownloadArchive Status RaftLog SaveState Tails`)
-	otherMethods = strings.Fields(`UpsertWorld SubmitJob Exec Signal SetTimeLimit SetPriority Restart ChangeJob Stop DeleteWorld
+	otherMethods = strings.Fields(`UpsertWorld SubmitJob Exec Signal SetTimeLimit SetPriority Defer Restart ChangeJob Stop DeleteWorld
 		Start ScheduleHost SetTeam Join Leave Session FindArchive UploadArchive HeldArchives CopyArchive ReadArchive CommitArchive
 		FindLeader RestoreState RegisterNode RejoinNode RemoveNode TransferLeader Set ReleaseAlarm
 		Invite Take List Revoke WhoAmI OpenBrowser CloseBrowser Secure Rotate Retire ServeExec Attend`)
