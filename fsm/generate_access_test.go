@@ -19,9 +19,12 @@ import (
 // generator and manage identities.
 type teamsGenerator struct {
 	*generator
-	teams   map[string]*musterv1.Caller
-	browser []byte   // hash of the last session
-	hashes  [][]byte // of credentials, also those that were refused
+	teams    map[string]*musterv1.Caller
+	browser  []byte   // hash of the last session
+	hashes   [][]byte // of credentials, also those that were refused
+	vouchers [][]byte // hashes of the tokens of hosts that may vouch, or no longer may
+	// login is the last Unix login that a host has obtained.
+	login *musterv1.Caller
 }
 
 func newTeamsGenerator(seed uint64) *teamsGenerator {
@@ -38,6 +41,9 @@ func (g *teamsGenerator) next() *musterv1.Command {
 	g.ClockNs += g.rng.Int64N(int64(2 * time.Second))
 	if g.rng.IntN(20) == 0 {
 		g.AheadMs = g.rng.Int64N(240_000) - 60_000
+	}
+	if g.rng.IntN(8) == 0 {
+		return g.nextAboutLogins()
 	}
 	caller := g.teams[[]string{"red", "blue"}[g.rng.IntN(2)]]
 	other := g.State.Identify(g.hashes[max(0, len(g.hashes)-1-g.rng.IntN(4))])
@@ -67,6 +73,8 @@ func (g *teamsGenerator) next() *musterv1.Command {
 		caller = g.State.IdentifyBrowser(g.browser)
 	case n < 40:
 		caller = other
+	case n < 46:
+		caller = g.login
 	}
 	c := g.command()
 	if u := c.GetUpsertWorld(); u.GetSpec().GetExec() != nil {
@@ -81,6 +89,45 @@ func (g *teamsGenerator) next() *musterv1.Command {
 		c.Caller = root // the leader checks them against the session
 	}
 	return c
+}
+
+// nextAboutLogins draws a command that decides about Unix logins, or that a login sends. The names
+// are those that next invites and revokes.
+func (g *teamsGenerator) nextAboutLogins() *musterv1.Command {
+	team, role := []string{"red", "blue"}[g.rng.IntN(2)], []musterv1.Grant_Role{musterv1.Grant_ROLE_USER, musterv1.Grant_ROLE_OPERATOR}[g.rng.IntN(2)]
+	user, group, hash := fmt.Sprint("user", g.rng.IntN(6)), fmt.Sprint("group", g.rng.IntN(3)), hashOf(string(g.bytes()))
+	switch n := g.rng.IntN(20); {
+	case n < 4:
+		return commandOf(root, &musterv1.SetGroupRuleRequest{Meta: g.meta(), Group: group, Role: role, Team: team})
+	case n < 5:
+		return commandOf(root, &musterv1.SetGroupRuleRequest{Meta: g.meta(), Group: group, Remove: true})
+	case n < 7:
+		return commandOf(root, &musterv1.InviteRequest{
+			Meta: g.meta(), Name: fmt.Sprint("user", g.rng.IntN(6)), TokenHash: hash, TtlNs: g.rng.Int64N(2) * int64(time.Minute),
+			Grant: &musterv1.Grant{Role: role, Team: team, UnixUser: user},
+		})
+	case n < 10:
+		withdraws := n == 9
+		g.vouchers = append(g.vouchers, hash)
+		return commandOf(root, &musterv1.InviteRequest{
+			Meta: g.meta(), Name: "host-" + team, TokenHash: hash, NoLogins: withdraws,
+			Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_HOST, Team: team, Logins: !withdraws},
+		})
+	case n < 11:
+		g.browser = hash
+		return commandOf(g.login, &musterv1.OpenBrowserRequest{Hash: hash})
+	}
+	host := root
+	if len(g.vouchers) > 0 && g.rng.IntN(2) == 0 {
+		host = g.State.Identify(g.vouchers[len(g.vouchers)-1])
+	}
+	q := &musterv1.VouchRequest{UnixUser: user, Groups: []string{group, "group0"}, Machine: "m"}
+	if rights, refusal := g.State.Authorize(host, q); refusal == nil {
+		if login, _, _ := g.State.Vouch(rights, q); login.GetSerial() != 0 {
+			g.login = login
+		}
+	}
+	return commandOf(host, q)
 }
 
 // environment draws one of a few environments, or none.

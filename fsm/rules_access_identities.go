@@ -663,7 +663,6 @@ func (s *State) restoreAccess(file *State) (names []string) {
 	shiftNs := s.core.ClockNs - file.core.ClockNs
 	for _, rec := range file.access.byName.Values() {
 		if s.access.collides(rec) || s.access.byName.Len() >= maxIdentities {
-			s.keepBar(file.barFrom(rec))
 			continue
 		}
 		if rec.UntilNs != 0 {

@@ -92,9 +92,12 @@ func (s *State) forgetAllAccess() {
 }
 
 // restoreLogins adds the group rules and the bars of a file to a cluster that is being rebuilt. A
-// present rule for the same group stays.
+// present rule for the same group stays. Call it before the identities of the file are added.
 func (s *State) restoreLogins(file *State) {
-	if !s.follows(hostsVouchForUsers) {
+	// A cluster without worlds counts as being rebuilt even from its own file. That must not bring
+	// back a removed rule or a lifted bar.
+	isOwnFile := file.core.ClusterId == s.core.ClusterId
+	if isOwnFile || !s.follows(hostsVouchForUsers) {
 		return
 	}
 	for _, rule := range file.access.groupRules.Values() {
@@ -104,5 +107,10 @@ func (s *State) restoreLogins(file *State) {
 	}
 	for _, bar := range file.access.bars.Values() {
 		s.keepBar(bar)
+	}
+	for _, rec := range file.access.byName.Values() {
+		if s.access.collides(rec) { // so the record is not restored
+			s.keepBar(file.barFrom(rec))
+		}
 	}
 }

@@ -300,11 +300,13 @@ func whyBeyondRule(rec *musterv1.AccessRecord, rule *musterv1.GroupRule) (why, r
 	// Omits World, UnixUser, Logins: the sentence compares roles and teams.
 	has := GrantText(&musterv1.Grant{Role: g.Role, Team: g.Team})
 	addAgain := addCommand(rec.Name, g.UnixUser, rule)
-	switch {
-	case g.Role == roleOperator && g.Team == "":
+	isAdmin := g.Role == roleOperator && g.Team == ""
+	if isAdmin {
 		has = "an administrator"
-		remedy = "to run: muster access add " + rec.Name + " --role operator --no-unix-user; " +
-			"if that identity has the name of your Unix user, revoke it instead, and run: " + addAgain
+	}
+	switch {
+	case isAdmin && rec.Name != g.UnixUser: // the login can get an identity of its own
+		remedy = "to run: muster access add " + rec.Name + " --role operator --no-unix-user"
 	case isOtherTeam: // an identity never changes its team
 		remedy = "to revoke " + rec.Name + ", and then to run: " + addAgain
 	default:

@@ -15,10 +15,12 @@ import (
 )
 
 // Scripts have these commands about access. Any command takes as=CALLER: root, an identity,
-// invited:NAME, node:NAME, or w/0 for the pass of that rank's latest run.
+// invited:NAME, login:UNIX-USER, node:NAME, or w/0 for the pass of that rank's latest run.
 //
 //	term SECRET … [new]
-//	invite NAME ROLE [team=T world=W ttl=1h uses=N lasting unix=U nounix] · take MACHINE [token=T]
+//	invite NAME ROLE [team=T world=W ttl=1h uses=N lasting unix=U nounix logins nologins]
+//	take MACHINE [token=T]
+//	group GROUP [role=R team=T remove] · vouch UNIX-USER GROUP … · rules CALLER
 //	revoke NAME [below] · secure [off] · rotate SECRET · retire
 //	sees CALLER · audit
 
@@ -46,6 +48,9 @@ func (s *script) caller(name string) *musterv1.Caller {
 	if node, ok := strings.CutPrefix(name, "node:"); ok {
 		return &musterv1.Caller{Kind: musterv1.Caller_KIND_NODE, Name: node}
 	}
+	if user, ok := strings.CutPrefix(name, "login:"); ok {
+		return s.logins[user]
+	}
 	for _, hash := range slices.Backward(s.hashes) {
 		c := s.State.Identify(hash)
 		if c.GetKind() == musterv1.Caller_KIND_IDENTITY && c.Name == name || c.GetKind() == musterv1.Caller_KIND_INVITATION && "invited:"+c.Name == name {
@@ -70,12 +75,13 @@ func (s *script) callersCommand(words []string) (*musterv1.Command, error) {
 	var q proto.Message
 	switch words[0] {
 	case "invite":
-		role := musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(args[1])])
+		role := roleNamed(args[1])
 		i := &musterv1.InviteRequest{
 			Meta: s.meta(o), Name: args[0], Grant: &musterv1.Grant{Role: role, Team: o["team"], World: o["world"], UnixUser: o["unix"]},
 			NoUnixUser: o.has("nounix"),
 			TtlNs:      o.duration("ttl"), Uses: uint32(o.number("uses", 0)), InvitationHash: newHash(),
 		}
+		i.Grant.Logins, i.NoLogins = slices.Contains(words, "logins"), slices.Contains(words, "nologins")
 		if q = i; slices.Contains(words, "lasting") {
 			i.TokenHash, i.InvitationHash = i.InvitationHash, nil
 		}
@@ -83,6 +89,10 @@ func (s *script) callersCommand(words []string) (*musterv1.Command, error) {
 		q = &musterv1.TakeRequest{Machine: args[0], TokenHash: newHash()}
 	case "revoke":
 		q = &musterv1.RevokeRequest{Meta: s.meta(o), Name: args[0], AllBelow: slices.Contains(words, "below")}
+	case "group":
+		q = &musterv1.SetGroupRuleRequest{
+			Meta: s.meta(o), Group: args[0], Role: roleNamed(o["role"]), Team: o["team"], Remove: slices.Contains(words, "remove"),
+		}
 	case "secure":
 		q = &musterv1.SecureRequest{Off: slices.Contains(words, "off")}
 	case "rotate":
@@ -97,6 +107,47 @@ func (s *script) callersCommand(words []string) (*musterv1.Command, error) {
 		return c, err
 	}
 	return commandOf(s.caller(o["as"]), q), nil
+}
+
+func roleNamed(name string) musterv1.Grant_Role {
+	return musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(name)])
+}
+
+// vouch does what a server does with a VouchRequest, and keeps the caller that the token names.
+func (s *script) vouch(words []string) (text string) {
+	args, o := split(words)
+	host, q := s.caller(o["as"]), &musterv1.VouchRequest{UnixUser: args[0], Groups: args[1:], Machine: "m"}
+	rights, refusal := s.State.Authorize(host, q)
+	if refusal != nil {
+		return "refused: " + refusal.Message
+	}
+	user, _, refusal := s.State.Vouch(rights, q)
+	if refusal != nil {
+		return "refused: " + refusal.Message
+	}
+	if user.Serial == 0 {
+		text = "first login\n" + s.print(s.Append(s.Seal(commandOf(host, q))))
+		user, _, _ = s.State.Vouch(rights, q)
+	}
+	if s.logins == nil {
+		s.logins = map[string]*musterv1.Caller{}
+	}
+	s.logins[q.UnixUser] = user
+	rights, _ = s.State.RightsOf(user)
+	return text + user.Name + " is " + fsm.GrantText(rights.Grant())
+}
+
+// groupRules lists the rules and the bars that a caller can read.
+func (s *script) groupRules(name string) (text string) {
+	r, _ := s.State.RightsOf(s.caller(name))
+	list := s.State.Identities(r, &musterv1.ListRequest{})
+	for _, rule := range list.GroupRules {
+		text += fmt.Sprintf("%s: %s of %s\n", rule.Group, fsm.RoleName(rule.Role), rule.Team)
+	}
+	for _, bar := range list.Bars {
+		text += fmt.Sprintf("%s is barred by the end of %s\n", bar.UnixUser, bar.Identity)
+	}
+	return text
 }
 
 // sees lists what a caller can read.

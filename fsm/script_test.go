@@ -157,7 +157,8 @@ type script struct {
 	names   map[uint32]string // of hosts, by number
 	nonces  int
 	ids     int
-	hashes  [][]byte // of credentials
+	hashes  [][]byte                    // of credentials
+	logins  map[string]*musterv1.Caller // the last Unix login of each user
 	saved   map[string]*file
 	off     bool                // the scheduler does not run
 	plan    []*musterv1.Command // the last one that was printed
@@ -211,6 +212,10 @@ func (s *script) line(line string) (string, error) {
 		return s.print(s.scheduled(fsm.Applied{})), nil
 	case "sees":
 		return s.sees(words[1]), nil
+	case "vouch":
+		return s.vouch(words[1:]), nil
+	case "rules":
+		return s.groupRules(words[1]), nil
 	case "audit":
 		return s.audit(), nil
 	case "at":

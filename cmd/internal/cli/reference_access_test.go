@@ -25,6 +25,11 @@ func (s *session) access() {
 	s.command("logout")
 	s.runs("muster logout")
 
+	s.command("access group")
+	s.runs("muster access group research --role user --team lab")
+	s.runs("muster access group")
+	s.runs("muster access group research --remove")
+
 	s.command("access list")
 	s.runs("muster access list")
 	s.command("access revoke")
