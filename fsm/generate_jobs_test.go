@@ -91,6 +91,10 @@ func (g *generator) submitJob() *musterv1.SubmitJobRequest {
 	}
 	meta := &musterv1.RequestMeta{Id: g.bytes(), Issued: g.State.Number()}
 	q := &musterv1.SubmitJobRequest{Meta: meta, Spec: spec, ReplaceEnded: g.rng.IntN(8) > 0, Numbered: g.rng.IntN(12) == 0}
+	q.Deferral = g.deferral()
+	if len(spec.After) > 0 && g.drawsDeferral(3) {
+		spec.After[0] = &musterv1.Dependency{Name: spec.After[0].Name, OnStart: true}
+	}
 	if g.drawsNaming(2) {
 		q.NumberIfTaken, q.Submitter = true, "ann"
 	}

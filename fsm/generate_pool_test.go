@@ -164,6 +164,7 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 		u.Spec.ProcsPerHost = 0
 	}
 	u.Spec.Private = g.drawsPrivate()
+	u.Deferral = g.deferral()
 	if n := u.Spec.Shape.Dims[0]; n%2 == 0 && g.State.MachineVersion() > 2 {
 		u.Spec.Ulimits = &musterv1.Ulimits{Umask: &n}
 		if n == 2 {

@@ -33,6 +33,8 @@ type generator struct {
 	// Percentage of commands by an obedient fleet, and how many of 1000 that could end the system do.
 	obedient, ending int
 
+	deferring *rand.Rand // draws holds and begin times; nil if the history has none
+
 	prompt  int                 // percentage of entries after which the scheduler comes to rest
 	planned []*musterv1.Command // by the scheduler
 	delayed []*musterv1.Command // its last plan, if that was not applied
@@ -44,6 +46,9 @@ type generator struct {
 // versions 5 and 6. Teams share two pools in seven.
 func newGenerator(seed uint64) *generator {
 	g := &generator{Machine: fsmtest.NewMachine(), rng: rand.New(rand.NewPCG(seed, 1))}
+	if seed%3 != 2 {
+		g.deferring = rand.New(rand.NewPCG(seed, 2))
+	}
 	s := fsm.DefaultSettings()
 	s.EndedWorlds, s.Events, s.WorldEvents = 3, 100, 6
 	s.RequestWindowNs, s.RetentionNs = int64(time.Minute), int64(2*time.Minute)
@@ -118,6 +123,7 @@ func (g *generator) Step() fsm.Applied {
 		step = g.poolStep
 	}
 	applied := step()
+	g.deferSometimes()
 	if len(g.delayed) > 0 {
 		g.Apply(g.delayed...)
 		g.delayed = nil

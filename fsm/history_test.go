@@ -200,7 +200,7 @@ func (h *history) entry(e *musterv1.Entry, a fsm.Applied) error {
 	if err := h.ledger.check(s, e, a, h.g.Extreme); err != nil {
 		return err
 	}
-	if err := cmp.Or(h.stopwatch.check(s), s.CheckEnds()); err != nil && !h.ledger.forged {
+	if err := cmp.Or(h.stopwatch.check(s), s.CheckEnds(), s.CheckDeferrals()); err != nil && !h.ledger.forged {
 		return err
 	}
 	if !h.every {

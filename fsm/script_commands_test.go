@@ -277,7 +277,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 	u := &musterv1.UpsertWorldRequest{
 		Meta: s.meta(o), ReplaceEnded: o.has("replace"), Again: o.has("again"), LabelRevision: o.number("revision", 0),
 		LabelsOnly: o.has("labels-only"), Numbered: o.has("with-number"), NumberIfTaken: o.has("short"), Submitter: o["by"],
-		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
+		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))}, Deferral: s.deferral(o),
 	}
 	u.Spec.Notify, u.Spec.Needs = o["notify"], list(o["needs"])
 	if o.has("mail") {

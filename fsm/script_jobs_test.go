@@ -63,8 +63,9 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 	for _, d := range list(o["after"]) {
 		name, anyEnd := strings.CutSuffix(d, ":any")
 		name, onlyFailure := strings.CutSuffix(name, ":failure")
+		name, onStart := strings.CutSuffix(name, ":start")
 		name, generation, _ := strings.Cut(name, "@")
-		spec.After = append(spec.After, &musterv1.Dependency{Name: name, Generation: uint64(atou(generation)), AnyEnd: anyEnd, OnlyFailure: onlyFailure})
+		spec.After = append(spec.After, &musterv1.Dependency{Name: name, Generation: uint64(atou(generation)), AnyEnd: anyEnd, OnlyFailure: onlyFailure, OnStart: onStart})
 	}
 	spec.AfterNamesakes = o.has("namesakes")
 	if o.has("array") {
@@ -96,7 +97,7 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 	}
 	return &musterv1.SubmitJobRequest{
 		Meta: s.meta(o), Spec: spec, Numbered: len(args) > 1, ReplaceEnded: o.has("replace"),
-		NumberIfTaken: o.has("short"), Submitter: o["by"],
+		NumberIfTaken: o.has("short"), Submitter: o["by"], Deferral: s.deferral(o),
 	}
 }
 
@@ -120,6 +121,8 @@ func (s *script) jobQuery(words []string) (printed string, ok bool) {
 		r := s.State.Record(rights, args[0], 0).Spec.GetResources()
 		return fmt.Sprintf("%g CPUs (default %v), %g GiB (default %v)",
 			float64(r.GetMilliCpus())/1000, r.GetHasDefaultCpus(), float64(r.GetMemoryBytes())/(1<<30), r.GetHasDefaultMemory()), true
+	case "why":
+		return s.why(args, o), true
 	case "account":
 		return s.accountQuery(rights, args), true
 	case "bill":

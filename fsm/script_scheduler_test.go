@@ -147,11 +147,13 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 		}
 	case "requeue":
 		return &musterv1.RestartRequest{
-			Meta: s.meta(o), World: args[0], Generation: o.number("generation", 0), All: true, Requeue: true,
+			Meta: s.meta(o), World: args[0], Generation: o.number("generation", 0), All: true, Requeue: true, Hold: o.hold(),
 		}
+	case "defer":
+		return s.deferRequest(args[0], o)
 	case "limit":
 		limit, _ := time.ParseDuration(args[1])
-		return &musterv1.SetTimeLimitRequest{Meta: s.meta(o), World: args[0], TimeLimitNs: int64(limit)}
+		return &musterv1.SetTimeLimitRequest{Meta: s.meta(o), World: args[0], TimeLimitNs: int64(limit), IncludeWaiting: o.has("waiting")}
 	case "priority":
 		n, _ := strconv.ParseInt(args[1], 10, 32)
 		return &musterv1.SetPriorityRequest{Meta: s.meta(o), Name: args[0], Priority: int32(n), Generation: o.number("generation", 0)}

@@ -63,6 +63,7 @@ func by(role musterv1.Grant_Role, team string, run func(s *scene, eve client.Con
 var (
 	stopOurs  = &musterv1.StopRequest{Worlds: []string{"ours"}}
 	lowerOurs = &musterv1.SetPriorityRequest{Name: "ours", Priority: -1}
+	holdOurs  = &musterv1.DeferRequest{Name: "ours", Change: &musterv1.DeferRequest_Hold{Hold: &musterv1.Hold{}}}
 	limitOurs = &musterv1.SetTimeLimitRequest{World: "ours", TimeLimitNs: int64(time.Second)}
 	execOurs  = execRequest(execOf("ours", 0, "evil"))
 	// readPool are the reads that only readers and operators may make.
@@ -165,7 +166,7 @@ var attacks = map[string]attack{
 		spy := joinPeer(s.t, s.ClientAs(eve, "eve"), "spy", 0, nil)
 		return func() {
 			s.refuses(eve, notFound, stopOurs, &musterv1.RestartRequest{World: "ours", All: true}, &musterv1.DeleteWorldRequest{World: "ours"},
-				&musterv1.SignalRequest{World: "ours", Signal: 9}, &musterv1.ScheduleHostRequest{Host: "a"}, limitOurs, lowerOurs)
+				&musterv1.SignalRequest{World: "ours", Signal: 9}, &musterv1.ScheduleHostRequest{Host: "a"}, limitOurs, lowerOurs, holdOurs)
 			s.refusesExec(eve, notFound)
 			require.Equal(s.t, musterv1.Delivery_DELIVERY_UNKNOWN_WORLD, requireBack(s.t, spy.post("chat[0].chat", "hello")).Reason)
 			_, err := spy.Resolve(Within(s.t, time.Second/10), "chat[0]")
@@ -265,7 +266,7 @@ var attacks = map[string]attack{
 	},
 	"19 write or save as a reader": by(Reader, "", func(s *scene, eve client.Config) {
 		s.refuses(eve, notAllowed, stopOurs, program("evil"), hostJoin("evil"), &musterv1.SaveStateRequest{Stale: true}, &musterv1.RestoreStateRequest{}, &musterv1.ListRequest{})
-		s.refuses(eve, notAllowed, limitOurs, lowerOurs, execOurs, &musterv1.SetTeamRequest{Team: "red"})
+		s.refuses(eve, notAllowed, limitOurs, lowerOurs, holdOurs, execOurs, &musterv1.SetTeamRequest{Team: "red"})
 		r, err := musterv1grpc.NewSystemServiceClient(s.ConnAs(eve, s.target)).Explain(Soon(s.t), &musterv1.ExplainRequest{World: "ours"})
 		require.NoError(s.t, err)
 		require.True(s.t, proto.Equal(&musterv1.SecretVariable{Name: "KEY"}, r.World.Spec.Exec.Secrets[0]))
@@ -291,7 +292,7 @@ var attacks = map[string]attack{
 			s.session(pass, host, notAllowed)
 			s.session(pass, &musterv1.HelloMember{Proc: s.Proc("ours", 1).Proc, Nonce: host.Nonce}, notAllowed)
 			s.refuses(pass, notAllowed, &musterv1.JoinRequest{World: "ours", Rank: 1, TakeOver: true}, &musterv1.JoinRequest{World: "new"}, hostJoin("a"), stopOurs)
-			s.refuses(pass, notAllowed, append(readPool, limitOurs, lowerOurs, execOurs)...)
+			s.refuses(pass, notAllowed, append(readPool, limitOurs, lowerOurs, holdOurs, execOurs)...)
 			s.refuses(client.Config{Token: strings.Replace(pass.Token, ".0.", ".1.", 1)}, unknown, &musterv1.StatusRequest{})
 		}
 	},
