@@ -51,6 +51,7 @@
 //	incident    a failure of a GPU under a program; several of them put the blame on the program
 //	room        an amount of slots, GPUs, processors and memory
 //	allocation  the room that a world or a team has
+//	deferred    a world that may not ask for hosts: for a hold, a begin time, or its array's limit
 //	claim       room that is kept for a waiting world, such as while its victims end
 //	gang        worlds that get their hosts together or not at all
 //	cordoned    a host that gets no new places; a drained host also loses its present ones
@@ -172,6 +173,8 @@
 //	rules_pool_gpu_regroup.go        so do all places of a job, and places that came early
 //	rules_pool_preemption.go         victims, claims, saves, loans; jobs that give way
 //	rules_pool_priority.go           changing the priority of a world or job
+//	rules_pool_deferral.go           holds and begin times: which worlds may ask for hosts
+//	rules_pool_deferral_request.go   the requests that hold, release or delay a job
 //	rules_pool_teams.go              the limits of teams on room and time
 //	rules_pool_user_allowances.go    more GPUs or priority for one user, until a date
 //	rules_pool_default_resources.go  the defaults of teams for CPUs and memory
@@ -187,11 +190,14 @@
 //	rules_job_terms.go         the defaults that a job keeps; what again repeats
 //	rules_job_start.go         how roles are admitted, get worlds and await others
 //	rules_job_turn.go          the one turn that an array has in the queue
+//	rules_job_throttle.go      which tasks have worlds, and how many run at once
 //	rules_job_settle.go        what a job does when a replica or task ends
 //	rules_job_restart.go       whether and how a job restarts after a loss
 //	rules_job_change.go        stop, scale, retry, repeat, delete; withdrawn tasks
 //	rules_job_update.go        a job with one world keeps the changes to that world
+//	rules_job_time_limit.go    the time limit of jobs and tasks without a world
 //	rules_job_end.go           how jobs end, and the jobs that wait for an end
+//	rules_job_after_start.go   jobs that wait for the start of another
 //	rules_job_namesakes.go     jobs that wait for earlier jobs of the same title
 //	rules_job_history.go       totals, summaries, and what the history keeps
 //	rules_job_bills.go         what a job was granted, and the times of its attempts
@@ -221,6 +227,7 @@
 //	store_stops.go              stop operations and their targets
 //	store_hosts.go              the pool: hosts, places, room and waiting worlds
 //	store_jobs.go               jobs, roles, outcomes, footprints and dependents
+//	store_deferrals.go          the indexes of deferred worlds and begin times
 //	store_history.go            the records of forgotten jobs, and their indexes
 //	store_teams.go              the limits, allocations and usage of teams
 //	store_access.go             identities and browsers
@@ -255,6 +262,7 @@
 //	view_explain.go             explain: missing ranks, orders and next actions
 //	view_explain_notes.go       the notes of explain
 //	view_trouble.go             why a job needs its owner
+//	view_deferrals.go           holds and begin times, for callers and the leader
 //	view_drains.go              which worlds lose their work by a planned drain
 //	view_images.go              the hosts that pull an image; notes on images
 //	view_events.go              watches, histories of worlds, notices for receivers
