@@ -20,7 +20,13 @@ boot() {
 		#!/bin/bash
 		cp --preserve=mode "$2" "/machines/${3/:/}"
 	END
-	chmod +x "$root/local/bin/scp"
+	# One container cannot enter another, so follow runs the command afterwards.
+	cat >"$root/local/bin/ssh" <<-'END'
+		#!/bin/bash
+		cat >"/machines/$1/root/ssh.input"
+		echo "${*:2}" >"/machines/$1/root/ssh.command"
+	END
+	chmod +x "$root"/local/bin/{scp,ssh}
 	podman run --detach --name "$1" --hostname "$1" --network machines --ip "10.0.0.${1#n}" --systemd always \
 		--cap-add SYS_ADMIN,SYS_PTRACE --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
 		--volume /usr:/usr:ro --volume "$root/local:/usr/local" --volume "$LAB/machines:/machines" --rootfs "$root" /lib/systemd/systemd
@@ -36,6 +42,10 @@ follow() {
 	test "$text" -a "$machines"
 	for machine in $machines; do
 		on ${TYPE:+--tty} "$machine" bash -exo pipefail -c "$text" <<<"${TYPE:-}" || return
+	done
+	for machine in n1 n2 n3; do
+		test -e "$LAB/machines/$machine/root/ssh.command" || continue
+		on "$machine" bash -ec 'bash ssh.command <ssh.input; rm ssh.command ssh.input' </dev/null || return
 	done
 	echo "$1 $2" >>"$LAB/followed"
 }

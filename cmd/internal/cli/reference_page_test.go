@@ -20,6 +20,7 @@ import (
 	"muster/cmd/internal/bench/scratch"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/testing/e2e/process"
+	"muster/cmd/testing/need"
 	"muster/transport/tlsconf"
 )
 
@@ -152,6 +153,7 @@ func (p *page) shell(line string) (code int, out string) {
 	cmd := exec.CommandContext(ctx, "sh", "-c", p.normalizer.real.Replace(line))
 	cmd.Dir, cmd.WaitDelay = p.dir, time.Second
 	cmd.Env = []string{"PATH=" + filepath.Dir(process.Binary(p.t)) + ":" + os.Getenv("PATH"), "HOME=" + p.dir, "XDG_STATE_HOME=" + p.dir}
+	cmd.Env = append(cmd.Env, need.NoUnixLogin)
 	if p.servers != "" {
 		cmd.Env = append(cmd.Env, "MUSTER_SERVERS="+p.servers)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"muster/cmd/internal/bench/local"
 	"muster/cmd/testing/e2e/process"
+	"muster/cmd/testing/need"
 )
 
 // patience limits each wait. It is long, since the guards run beside other tests.
@@ -84,7 +85,7 @@ type user struct {
 func newUser(t *testing.T, p product) user {
 	home := t.TempDir()
 	state := "XDG_STATE_HOME=" + home // without it, root uses the directories of the machine
-	return user{t, p.binary, home, []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + os.TempDir(), "HOME=" + home, state}}
+	return user{t, p.binary, home, []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + os.TempDir(), "HOME=" + home, state, need.NoUnixLogin}}
 }
 
 // with returns the same user with more variables.

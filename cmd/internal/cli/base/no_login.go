@@ -48,6 +48,19 @@ func (c *Globals) withLoginHint(err error) error {
 	return err
 }
 
+// withSecretHint explains err if the user's own secret, which `muster dev` or `muster run` may have
+// left long ago, has kept a client from using the Unix login.
+func withSecretHint(muster *client.Client, err error) error {
+	missesCluster := errors.Is(err, client.ErrNoAnswer) || client.Unrecognized(err)
+	if !missesCluster || os.Getuid() == 0 || muster.SecretFile() != tlsconf.UserSecretPath() || !loginsocket.IsOffered() {
+		return err
+	}
+	if _, missing := os.Stat(muster.SecretFile()); missing != nil {
+		return err
+	}
+	return fmt.Errorf("%w; %s takes precedence over your Unix login, so remove it to use this machine's cluster", err, muster.SecretFile())
+}
+
 // hasSecret reports whether the caller can read a cluster's secret, and so needs no invitation. A
 // server creates one at its first start.
 func (c *Globals) hasSecret() bool {
@@ -59,9 +72,6 @@ func (c *Globals) hasSecret() bool {
 // `muster dev`: for a caller with a login or a secret, that would start another one.
 func (c *Globals) NoAnswerHint() string {
 	named, _ := c.ServerList()
-	if c.lacksLogin && c.hasSecret() && os.Getuid() != 0 && loginsocket.IsOffered() {
-		return "Your own secret takes precedence over your Unix login. To use this machine's cluster, remove " + tlsconf.UserSecretPath() + "."
-	}
 	usesLogin := len(named) == 0 && !c.lacksLogin
 	if !usesLogin && !c.hasSecret() {
 		return "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS."

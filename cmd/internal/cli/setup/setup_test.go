@@ -29,6 +29,7 @@ func TestMain(m *testing.M) {
 			_ = os.Unsetenv(name)
 		}
 	}
+	_ = os.Setenv("MUSTER_NO_UNIX_LOGIN", "1")
 	os.Exit(m.Run())
 }
 

@@ -37,7 +37,7 @@ func TestAccount_OfADirectoryService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u, err := lookUpAccount(t.Context(), "remote-ann")
 		require.NoError(t, err)
-		require.Equal(t, &User{"remote-ann", "/net/ann", syscall.Credential{Uid: 70001, Gid: 70000, Groups: []uint32{70000, 70100}}}, u)
+		require.Equal(t, &User{Name: "remote-ann", Home: "/net/ann", Credential: syscall.Credential{Uid: 70001, Gid: 70000, Groups: []uint32{70000, 70100}}}, u)
 		_, err = lookUpAccount(t.Context(), "remote-student")
 		require.NoError(t, err, "a person in the range of dynamic users")
 		for name, want := range map[string]string{

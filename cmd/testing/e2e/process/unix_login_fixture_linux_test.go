@@ -121,6 +121,7 @@ func (m *labMachine) shell(user, script string) []string {
 	return slices.Concat(m.enter, []string{
 		"setpriv", "--reuid", user, "--regid", user, groups,
 		"env", "-i", "PATH=" + m.bin() + ":/usr/bin:/bin", "HOME=" + m.home(user), "USER=" + user,
+		"XDG_STATE_HOME=" + m.home(user) + "/.local/state", // without it, root would use the real machine's secret
 		"sh", "-c", `cd 2>/dev/null; ` + script,
 	})
 }

@@ -25,6 +25,7 @@ var onOneMachine = strings.NewReplacer(
 	"muster setup server --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3", setUpServer,
 	"muster setup host -- --label partition=gpu --fence-gpus", setUpHost,
 	"do scp ", "do : scp ",
+	"do ssh ", "do : ssh ",
 )
 
 const installPackage = "dpkg --install muster_*.deb"
@@ -104,8 +105,50 @@ func TestInstall_GivesASecuredClusterThatEnforcesLimits(t *testing.T) {
 	require.Regexp(t, `\nlab .* 12h`, m.run("muster team list"))
 
 	out, ok := m.try(as("muster-jobs", "muster world list"))
-	require.False(t, ok, "a caller without a login gets: %s", out)
-	require.Contains(t, out, "muster login")
+	require.False(t, ok, "the shared account gets: %s", out)
+	require.Contains(t, out, "share this account")
+}
+
+// addStudent creates an account in the guide's group, which is all that the guide asks for.
+func (m machine) addStudent(user string) {
+	m.run("groupadd --force research; useradd --create-home --groups research --key HOME_MODE=0700 " + user)
+}
+
+func TestInstall_StudentsNeedOnlyTheirAccounts(t *testing.T) {
+	m := installed(t)
+	m.addStudent("dana")
+	m.addStudent("emil")
+	m.await(as("dana", "muster whoami"))
+	const nested = `sbatch --wait --output outer --wrap 'sbatch --wait --output inner --wrap "id -un"' || cat outer; cat inner`
+	require.Regexp(t, `\ndana$`, m.run(as("dana", nested)))
+
+	danas := m.run(as("dana", "sbatch --parsable --wrap 'sleep 1000'"))
+	anns := m.start("ann", "") // of another team
+	queue := m.run(as("emil", "squeue --noheader --format '%u %P'"))
+	require.Contains(t, queue, "dana gpu")
+	require.Contains(t, queue, "ann")
+	require.NotContains(t, m.run(as("emil", "muster jobs --all")), anns.world)
+	out, ok := m.try(as("emil", "scancel "+danas))
+	require.False(t, ok, out)
+
+	for _, fault := range []string{"systemctl kill --kill-who main --signal KILL muster-host", "systemctl reload muster-host"} {
+		m.run(fault)
+		require.Contains(t, m.await(as("emil", "muster whoami")), "emil")
+	}
+	m.run(as("dana", "scancel "+danas))
+}
+
+func TestSetup_MakesALoginNode(t *testing.T) {
+	m := installed(t)
+	m.addStudent("fred")
+	t.Cleanup(func() {
+		m.run("systemctl stop muster-host")
+		m.run(strings.Replace(setUpHost, " -- ", " --force -- ", 1))
+	})
+	m.run("systemctl stop muster-host")
+	require.Contains(t, m.run("muster setup host --force -- --login-node"), "muster whoami")
+	require.Contains(t, m.await(as("fred", "muster whoami")), "fred")
+	m.await("systemctl show -P StatusText muster-host | grep 'login node; serving'")
 }
 
 func TestInstall_TheChecksCanBeRepeated(t *testing.T) {
@@ -122,7 +165,8 @@ func TestInstall_TheExamplesWithGPUsWork(t *testing.T) {
 	m := installed(t)
 	m.withGPUs("--label partition=gpu --fence-gpus --cpus 64 --memory 512G") // the size that the guide assumes
 	m.program("nvidia-smi", `[ $# != 0 ] || echo "$(id -un) has GPU $CUDA_VISIBLE_DEVICES in $PWD"`+listGPUs)
-	m.run("useradd --create-home --key HOME_MODE=0700 carol; install -o carol -m 600 carol.invitation ~carol")
+	m.addStudent("carol")
+	m.await(as("carol", "muster whoami"))
 	require.Contains(t, m.run(as("carol", m.example(asCarol))), "carol has GPU 0 in /home/carol")
 
 	// The guest has no CUDA. So the drill can only show that its ranks start, and miss it.
