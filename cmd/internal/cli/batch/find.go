@@ -26,12 +26,17 @@ type foundIDs struct {
 
 // findIDs looks up some ids. An unknown one is no error.
 func findIDs(ctx context.Context, cluster *client.Cluster, ids []jobID) (*foundIDs, error) {
+	return findIDsInPool(ctx, cluster, ids, false)
+}
+
+// findIDsInPool is findIDs, which may also find the jobs of other teams.
+func findIDsInPool(ctx context.Context, cluster *client.Cluster, ids []jobID, withPool bool) (*foundIDs, error) {
 	var numbers []uint64
 	for _, id := range ids {
 		numbers = append(numbers, id.number)
 	}
 	slices.Sort(numbers)
-	listing, err := listNumbers(ctx, cluster, slices.Compact(numbers))
+	listing, err := listNumbers(ctx, cluster, slices.Compact(numbers), withPool)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +67,7 @@ func (f *foundIDs) jobOf(id jobID) *musterv1.JobSummary {
 }
 
 // listNumbers lists at least the jobs and tasks with some ascending generations.
-func listNumbers(ctx context.Context, cluster *client.Cluster, numbers []uint64) (*musterv1.ListJobsResponse, error) {
+func listNumbers(ctx context.Context, cluster *client.Cluster, numbers []uint64, withPool bool) (*musterv1.ListJobsResponse, error) {
 	isUnderstood, err := cluster.Understands(ctx, &musterv1.ListJobsRequest{Generations: numbers})
 	if err != nil {
 		return nil, err
@@ -72,7 +77,7 @@ func listNumbers(ctx context.Context, cluster *client.Cluster, numbers []uint64)
 	}
 	all := &musterv1.ListJobsResponse{}
 	for chunk := range slices.Chunk(numbers, idsPerRequest) {
-		listing, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{Generations: chunk, EndedWithinNs: int64(unlimited)})
+		listing, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{Generations: chunk, WithPool: withPool, EndedWithinNs: int64(unlimited)})
 		if err != nil {
 			return nil, err
 		}

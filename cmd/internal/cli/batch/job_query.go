@@ -35,6 +35,7 @@ type jobQuery struct {
 
 	details      bool // all rows need their details
 	dependencies bool // rows need the ids of the jobs that they wait for
+	withPool     bool // also the jobs of other teams; see job_redacted.go
 	wholeArrays  bool // an array is one row, unless an id names elements
 
 	showsPartitions bool    // rows need the partitions of their hosts
@@ -99,6 +100,7 @@ func (q *jobQuery) read(ctx context.Context, cluster *client.Cluster) ([]*jobRow
 	}
 	req := &musterv1.ListJobsRequest{EndedWithinNs: int64(q.endedWithin)}
 	req.Mine = q.mine || (len(q.users) == 1 && users.isCaller(q.users[0]))
+	req.WithPool = q.withPool
 	req.Brief = !q.details && !users.hasOldRules // both came with one version
 	listing, err := cluster.ListJobs(ctx, req)
 	if err != nil {
@@ -113,7 +115,7 @@ func (q *jobQuery) readIDs(ctx context.Context, cluster *client.Cluster) ([]*job
 	if err != nil {
 		return nil, nil, err
 	}
-	found, err := findIDs(ctx, cluster, q.ids)
+	found, err := findIDsInPool(ctx, cluster, q.ids, q.withPool)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -178,7 +180,7 @@ func (q *jobQuery) wholeJobs(listing *musterv1.ListJobsResponse, users *userName
 		isOfUser := len(q.users) == 0 || slices.ContainsFunc(q.users, meansOwner)
 		isSelected := isOfUser && (!q.mine || users.owns(owner))
 		switch { // the empty cases reject the job
-		case q.isTooOld(r):
+		case q.isTooOld(r), job.Redacted && q.filtersHiddenFields():
 		case !accepts(q.names, r.name()), !accepts(q.accounts, r.account()):
 		case !q.acceptsPartition(r) && !r.runsAnywhere():
 		case isSelected:
@@ -210,6 +212,9 @@ func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs [
 	for i, r := range jobs {
 		rowsOfJob[i] = jobs[i : i+1]
 		switch {
+		case r.job.Redacted && r.job.Kind == musterv1.JobSummary_KIND_ARRAY:
+			rowsOfJob[i] = rowsOfRedactedArray(r)
+		case r.job.Redacted:
 		case r.job.OnlyHistory: // the history has neither elements nor details
 		case r.job.Kind == musterv1.JobSummary_KIND_ARRAY:
 			namesElements := slices.ContainsFunc(ids[r.rawID], func(id jobID) bool { return id.ranges != nil })

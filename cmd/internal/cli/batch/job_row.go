@@ -172,12 +172,19 @@ func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 		r.setHosts(hosts)
 	}
 	r.setOutcome(outcomeOfJob(job, nil))
+	if job.Redacted {
+		r.markHidden()
+	}
 	return r
 }
 
 // nodesWanted returns the least number of nodes: one for each rank of a job from sbatch, else 1.
 func (r *jobRow) nodesWanted() int {
-	if r.record.Name == nil {
+	isFromSbatch := r.record.Name != nil
+	if r.job.Redacted {
+		isFromSbatch = r.record.Cpus != 0
+	}
+	if !isFromSbatch {
 		return 1
 	}
 	return r.ranks()

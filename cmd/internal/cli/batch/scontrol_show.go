@@ -235,6 +235,7 @@ func (k *call) showJobs(idLists []string) error {
 		return err
 	}
 	q := &jobQuery{ids: ids, endedWithin: minJobAge, details: true, dependencies: true, showsPartitions: true}
+	q.withPool = true
 	var rows []*jobRow
 	err = k.connectForJobs(ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
 		rows, err = q.read(ctx, cluster)

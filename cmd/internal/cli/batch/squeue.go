@@ -82,6 +82,7 @@ func runSqueue(k *call) error {
 	if slices.ContainsFunc(q.states, jobState.hasEnded) {
 		q.endedWithin = minJobAge
 	}
+	q.withPool = true
 	q.takesUnsigned = true // or a script that polls its jobs would take those for ended
 	// Nearly all memory stays in use until the rows are printed, so a collection frees little.
 	usualPercent := debug.SetGCPercent(400)
@@ -107,7 +108,7 @@ func runSqueue(k *call) error {
 
 // isRecent reports whether the job of an id lives, or has ended within minJobAge.
 func isRecent(ctx context.Context, cluster *client.Cluster, id jobID) (bool, error) {
-	found, err := findIDs(ctx, cluster, []jobID{id})
+	found, err := findIDsInPool(ctx, cluster, []jobID{id}, true)
 	if err != nil {
 		return false, err
 	}

@@ -273,7 +273,7 @@ func (r *jobRow) errorFile() string {
 
 // file expands a pattern such as slurm-%j.out to the path that the job's script uses, if any.
 func (r *jobRow) file(pattern string) string {
-	if pattern == "" || pattern == "none" || !r.isRetained() {
+	if pattern == "" || pattern == "none" || !r.isRetained() || r.job.Redacted {
 		return ""
 	}
 	names := slurm.Names{JobID: fmt.Sprint(r.rawID), JobName: r.name(), User: r.user, Node: r.batchHost()}
