@@ -69,6 +69,8 @@ func execute(p plan, finish func(*workload.Record)) {
 		setup, run = setup.forPulls(), (*cluster).executePulls
 	case batchPlan:
 		setup, run = setup.forBatch(), (*cluster).executeBatch
+	case holdPlan:
+		setup, run = setup.forHolds(), (*cluster).executeHolds
 	case allocationPlan:
 		setup, run = setup.forBatch(), (*cluster).executeAllocations
 	}

@@ -37,6 +37,9 @@
 //   - quota, holding: Scheduler promises 1 and 2 (guarantees.md) hold even when users try every
 //     flag and command with extreme values.
 //   - in-vain: No world is preempted for a world that a planned drain then keeps out.
+//   - held, begin-time, turn, bystander: No job starts while it is held, or before its begin time.
+//     It neither delays nor preempts others meanwhile, and then joins the back of the queue.
+//   - array-limit: The waiting tasks of an array obey a limit that was lowered.
 //   - gpu-out, gpu-charge: No world is assigned a GPU that is out of service. A restart caused by
 //     such a GPU does not count toward the restart limit. No rank starts on a GPU that went out of
 //     service while the rank's image was being pulled.

@@ -30,7 +30,7 @@ type mutant struct {
 	edits []string
 }
 
-var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants, batchMutants, streamMutants, []mutant{
+var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants, batchMutants, holdMutants, streamMutants, []mutant{
 	{"an order is executed after the lease", "fencing", "transport/client/lease.go", []string{
 		"return m.lease, m.client.now().Before(m.lease)", "return m.lease.Add(time.Hour), true",
 	}},

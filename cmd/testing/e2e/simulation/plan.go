@@ -40,6 +40,7 @@ const (
 	gpuPlan    variant = "gpus"
 	pullPlan   variant = "pulls"
 	batchPlan  variant = "batch"
+	holdPlan   variant = "holds"
 
 	allocationPlan variant = "allocations"
 )

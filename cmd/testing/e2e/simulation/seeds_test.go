@@ -23,7 +23,7 @@ import (
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
-	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or usual, greedy, gpus, pulls or batch")
+	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or usual, greedy, gpus, pulls, holds or batch")
 	rulesFlag = flag.Uint("rules", 0, "start with this version of the rules, in place of the one that each seed draws")
 	twice     = flag.Uint64("twice", 0, "run one in this many seeds twice, and compare the timelines")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
@@ -131,6 +131,7 @@ func plansOf(seed uint64, having string, rules uint32) (plans []plan) {
 	offer(newPullPlan(seed), seed%50 == 11)
 	offer(newBatchPlan(seed), seed%4 == 0)
 	offer(newAllocationPlan(seed), seed%8 == 7)
+	offer(newHoldPlan(seed), seed%8 == 3)
 	usual := newPlan(seed, cmp.Or(rules, firstRulesOf(seed)))
 	hasFault := slices.ContainsFunc(usual.Faults, func(f fault) bool { return strings.Contains(f.Kind, having) })
 	if hasFault || variant(having) == usualPlan {

@@ -130,7 +130,12 @@ func (d *duel) tricks(draw dice, h hog) []func() {
 	c, w := d.greedy, drawOne(draw, h.worlds...)
 	scale := &musterv1.ChangeJobRequest_Scale_{Scale: &musterv1.ChangeJobRequest_Scale{Role: "second", Replicas: draw.between(0, 2)}}
 	retry := &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
+	deferral := drawOne(draw,
+		&musterv1.DeferRequest{Name: h.name, Change: &musterv1.DeferRequest_Hold{Hold: &musterv1.Hold{}}},
+		&musterv1.DeferRequest{Name: h.name, Change: &musterv1.DeferRequest_Release_{Release: &musterv1.DeferRequest_Release{}}},
+		&musterv1.DeferRequest{Name: w, Change: &musterv1.DeferRequest_BeginUnixMs{BeginUnixMs: time.Now().Add(3 * time.Second).UnixMilli()}})
 	all := []func(){
+		trick(d, h, c.Defer, deferral),
 		trick(d, h, c.Stop, &musterv1.StopRequest{Worlds: drawOne(draw, h.worlds, []string{w}), ProcTimeoutNs: day}),
 		trick(d, h, c.Restart, &musterv1.RestartRequest{World: w, All: true}),
 		trick(d, h, c.Restart, &musterv1.RestartRequest{World: w, Ranks: []uint32{0}}),

@@ -10,4 +10,5 @@ var Situations = []Situation{
 	WorldShrank, WorldGrew, RegistryOutlasted,
 	WorldRequeued, RanOnWholeHosts, RanOnNamedHosts, PlannedDrainStopped,
 	BatchCompleted, BatchRequeued, GPUOutDuringPull, DrainedDuringPull, RotatedAmidNodes,
+	HeldJobRan, DelayedJobRan, RequeuedToHold,
 }
