@@ -65,14 +65,17 @@ func (r Request) noteWhatIf(c *base.Globals, cmd *cobra.Command, cluster *client
 	ctx, cancel := context.WithTimeout(cmd.Context(), min(c.Timeout, whatIfPatience))
 	defer cancel()
 	answer, err := r.askWhatIf(ctx, cluster, &musterv1.ForecastJobRequest{Advise: true})
-	if err != nil {
-		parse.Warn(cmd.ErrOrStderr(), render.OneLine(err.Error()))
-	}
-	if answer == nil {
-		return
-	}
-	for _, note := range render.WhatIfNotes(answer) {
-		fmt.Fprintln(cmd.ErrOrStderr(), "muster:", note)
+	log := cmd.ErrOrStderr()
+	switch {
+	case base.DetailOf(err).GetCode() == musterv1.Detail_CODE_SPEC_DIFFERS:
+		// The request lacks its environment, so even an equal job differs.
+		parse.Warn(log, "a job with this name exists already, so nothing new would be started")
+	case err != nil:
+		parse.Warn(log, render.OneLine(err.Error()))
+	case answer != nil:
+		for _, note := range render.WhatIfNotes(answer) {
+			fmt.Fprintln(log, "muster:", note)
+		}
 	}
 }
 

@@ -56,6 +56,7 @@ func TestForecast_CommandsTellWhenJobsStart(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(`roles: {a: {time: 5h, command: ["true"]}, b: {time: 5h, command: ["true"]}}`), 0o600))
 	notesMatch(`muster: the job would start `+about, "submit", "--dry-run", "-f", file)
 	notesMatch(`warning: .*nowhere`, "submit", "--dry-run", "--after", "nowhere", "--", "true")
+	notesMatch(`exists already`, "submit", "--dry-run", "--name", "first", "--time", "1h", "--", "sleep", "600")
 	require.Len(t, strings.Split(strings.TrimSpace(c.must("jobs", "-o", "csv")), "\n"), 4, "a dry run creates no job")
 
 	notesMatch(`muster: job sweep-\d+ starts `+about, "submit", "--name", "sweep-%j", "--array", "0-1", "--procs", "2", "--time", "1m", "--", "true")
