@@ -23,7 +23,7 @@ import (
 // An outline has no members, so the rehearsal makes up those of the worlds with a program. Other
 // worlds get none. They only use reserved hosts, and so delay no other world.
 //
-// Package internal/forecast is the user, and its tests compare rehearsals with real clusters.
+// The user is system/internal/forecast, whose tests compare rehearsals with real clusters.
 
 // Rehearsal is a private state that runs ahead of the cluster. It is not safe for concurrent use.
 type Rehearsal struct {
@@ -212,30 +212,33 @@ func (r *Rehearsal) completeRanks(w *world) {
 	}
 }
 
-// HasWaiting reports whether a world with a program, a task or a replica has yet to get its hosts.
+// HasWaiting reports whether a world, a task or a replica that is not held has yet to get hosts.
 func (r *Rehearsal) HasWaiting() bool {
 	s := r.State
-	if s.pool.waiting.Len() > 0 {
-		return true
-	}
 	for _, j := range s.jobs.byName.Scan {
+		mayStartParts := !j.isEnding() && j.rec.Deferral.GetHold() == nil
 		for _, role := range j.roles {
-			if !j.isEnding() && role.tally.all()+uint32(role.worlds.Len()) < role.size {
+			if mayStartParts && role.tally.all()+uint32(role.worlds.Len()) < role.size {
 				return true
 			}
 		}
 	}
-	lacksHosts := func(w *world) bool { return w.places.Len() == 0 && w.rec.Spec.GetExec() != nil }
-	return slices.ContainsFunc(unsorted(nil, s.byGeneration), lacksHosts)
+	for w := range s.pool.waiting.Scan {
+		if w.rec.Deferral.GetHold() == nil {
+			return true
+		}
+	}
+	return false
 }
 
-// Dates returns the future times of the cluster clock at which a begin time passes or an allowance
-// ends. Those have no timers, since each entry compares them with the wall clock.
+// Dates returns a time of the cluster clock for each begin time and each end of an allowance. Those
+// have no timers. Any command at that time makes the rules act, but only on a bounded number.
 func (r *Rehearsal) Dates() (atNs []int64) {
 	s := r.State
 	add := func(unixMs int64) {
-		if aheadMs := unixMs - s.core.WallMs; unixMs != 0 && aheadMs > 0 {
-			atNs = append(atNs, (s.core.ClockNs/millisecond+min(aheadMs, year/millisecond))*millisecond)
+		if unixMs != 0 {
+			aheadMs := min(unixMs-s.core.WallMs, year/millisecond)
+			atNs = append(atNs, max((s.core.ClockNs/millisecond+aheadMs)*millisecond, s.core.ClockNs))
 		}
 	}
 	for _, w := range s.worldsFrom("") {

@@ -7,8 +7,8 @@
 // floods the leader.
 //
 // Smaller parts have benchmarks for "go test -run '^$' -bench": Array, JobHistory and Million in
-// fsm, GPUSamples in system, JobsCommand and GPUFault in cmd/testing/e2e/process, and Start in
-// cmd/internal/sys/cgroup.
+// fsm, GPUSamples in system, Run in system/internal/forecast, JobsCommand and GPUFault in
+// cmd/testing/e2e/process, and Start in cmd/internal/sys/cgroup.
 //
 // It runs from the top of the tree, where it finds ./muster and .build/etcd. It touches only the
 // processes that it starts, their ports and temporary directories. The loads are below

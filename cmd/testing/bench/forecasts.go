@@ -11,7 +11,7 @@ import (
 
 	"muster/cmd/testing/rig"
 	"muster/fsm/fsmtest"
-	"muster/internal/forecast"
+	"muster/system/forecasttest"
 )
 
 // The forecasts of a replay are those of a leader. Some of the jobs that have to wait get one at
@@ -52,19 +52,12 @@ func (f *forecasts) submitted(p *fsmtest.Pool, j job) {
 	if f.waited%f.every != 0 {
 		return
 	}
-	made, err := forecast.Run(forecast.Take(p.State, p.ClockNs).After(p.Result), nil)
+	expected, late, err := forecasttest.Waits(p.State, p.Result, j.name)
 	if err != nil {
 		f.err = fmt.Errorf("cannot forecast %s: %w", j.name, err)
 		return
 	}
-	waitFor := func(atNs int64) time.Duration {
-		if atNs == 0 {
-			return forecast.Horizon
-		}
-		return time.Duration(atNs - p.ClockNs)
-	}
-	start := made.StartOfPart(j.name)
-	f.open[j.name] = guess{expected: waitFor(start.ExpectedNs), late: waitFor(start.LateNs), recent: f.recentWait(j.gpus)}
+	f.open[j.name] = guess{expected: expected, late: late, recent: f.recentWait(j.gpus)}
 }
 
 // recentWait returns the median of the latest waits of the jobs of a size; 0 if none has waited.
@@ -84,7 +77,7 @@ func (f *forecasts) started(j job, nowNs int64) {
 		return
 	}
 	delete(f.sinceNs, j.name)
-	wait := min(time.Duration(nowNs-sinceNs), forecast.Horizon)
+	wait := time.Duration(nowNs - sinceNs)
 	f.recent[j.gpus] = append(f.recent[j.gpus], wait)
 	if g, ok := f.open[j.name]; ok {
 		g.actual = wait
@@ -149,11 +142,9 @@ func (cfg *schedulerConfig) printForecasts(ctx context.Context, out io.Writer) e
 	add := func(name string, holds func(guess) bool) {
 		rows = append(rows, []string{name + ", %", own.percent(holds), same.percent(holds)})
 	}
-	add("the expected start is near", func(g guess) bool { return forecast.IsNear(g.expected, g.actual) })
-	add("the late start is near", func(g guess) bool { return forecast.IsNear(g.late, g.actual) })
-	add("the median of recent waits is near", func(g guess) bool { return forecast.IsNear(g.recent, g.actual) })
-	add("the job starts by its late start", func(g guess) bool { return g.actual <= g.late+10*time.Minute })
-	add("the expected start is unknown", func(g guess) bool { return g.expected == forecast.Horizon })
+	add("the expected start is near", func(g guess) bool { return forecasttest.IsNear(g.expected, g.actual) })
+	add("the late start is near", func(g guess) bool { return forecasttest.IsNear(g.late, g.actual) })
+	add("the median of recent waits is near", func(g guess) bool { return forecasttest.IsNear(g.recent, g.actual) })
 	fmt.Fprintln(out)
 	rig.Table(out, rows)
 	fmt.Fprintln(out, "Near means within a factor of two, or ten minutes, of the actual wait.")

@@ -40,7 +40,7 @@ func (cfg *schedulerConfig) flags() *flag.FlagSet {
 	f.Float64Var(&cfg.limited, "limits", defaults.limited, "share of the jobs that have a time limit")
 	f.Float64Var(&cfg.preemptible, "preemptible", defaults.preemptible, "share of the jobs that are preemptible")
 	f.StringVar(&cfg.only, "only", "", "the only column to replay, such as WAIT; "+onlyForecasts+" only scores the forecasts")
-	f.IntVar(&cfg.forecastEvery, "forecast-every", 10, "with -trace, forecast one in so many of the jobs that wait; 0 forecasts none")
+	f.IntVar(&cfg.forecastEvery, "forecast-every", 20, "with -trace, forecast one in so many of the jobs that wait; 0 forecasts none")
 	f.StringVar(&cfg.pools, "pools", "1000,2500,10000", "numbers of hosts, and of waiting worlds, with which decisions are timed")
 	f.IntVar(&cfg.changes, "changes", 300, "timed changes of each pool; 0 or -trace times none")
 	return f
