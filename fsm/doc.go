@@ -244,6 +244,7 @@
 //	store_file.go               the format of state files and of chunks
 //	store_wire.go               the encoding of members, written by hand
 //	store_snapshot.go           how a state is frozen and written; aids for migration
+//	store_outline.go            the records from which a forecast begins
 //	store_load.go               how records and chunks become a state
 //	store_restorable.go         which files can be restored; the size limit
 //	store_bounds.go             the bounds of each field of each record
@@ -277,6 +278,8 @@
 //	view_pool.go                what the leader's scheduler and queue read
 //	view_queue.go               who has the GPUs, and the jobs that wait outside the queue
 //	view_length.go              how long a world may keep its hosts
+//	view_rehearsal.go           a private state that runs ahead, for a forecast
+//	view_run_times.go           how long similar jobs have run
 //	view_orders.go              the orders and notices that the leader delivers
 //	view_leases.go              the jobs that need their callers
 //	view_exec.go                what the leader reads to relay exec and PMI

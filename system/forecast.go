@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/fsm"
-	"muster/internal/forecast"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/clock"
+	"muster/system/internal/forecast"
 	"muster/system/share"
 )
 
@@ -108,7 +108,7 @@ func (l *leadership) runForecast(ctx context.Context, firsts firstForecasts) {
 		var wallMs int64
 		l.state.Read(func(st *fsm.State) {
 			run.input, wallMs = l.forecastInputOf(st), l.wallMs()
-			snapshot = forecast.Take(st, run.input.nowNs)
+			snapshot = forecast.Take(st, run.input.nowNs).After(l.planner.latest())
 		})
 		run.result, err = forecast.Run(snapshot, pace)
 		if err == nil {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"muster/fsm"
-	"muster/internal/forecast"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/internal/forecast"
 )
 
 // The leader keeps the first expected start of each waiting job, and later compares it with the

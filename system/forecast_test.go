@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/fsm"
-	"muster/internal/forecast"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/internal/forecast"
 )
 
 // compute stands for a run that needs some CPU time. Virtual time only passes in a sleep.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"muster/fsm"
-	"muster/internal/forecast"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/internal/forecast"
 	"muster/system/share"
 )
 
@@ -70,7 +70,7 @@ func (l *leadership) tryInTurn(ctx context.Context, submit *musterv1.Command) (t
 	l.counts.forecastBudget.run(ctx, func(pace func() error) {
 		var snapshot *forecast.Snapshot
 		l.state.Read(func(st *fsm.State) { snapshot = forecast.TakeWith(st, l.clock.NowNs(), submit) })
-		trial, err = forecast.Try(snapshot, pace)
+		trial, err = forecast.Try(snapshot.After(l.planner.latest()), pace)
 	})
 	return trial, err
 }

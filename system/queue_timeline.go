@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"muster/fsm"
-	"muster/internal/forecast"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/internal/forecast"
 )
 
 // The timeline draws the stays of the last forecast: the running worlds, and the expected ones. The

@@ -57,7 +57,7 @@ var serverParts = []string{"raftnode", "system", "transport/server", "transport/
 
 // equipment serves tests alone.
 var equipment = []string{
-	"cmd/testing/**", "cmd/mustertest", sys + "exe/exetest", "fsm/fsmtest", "raftnode/raftnodetest", "transport/tlsconf/tlsconftest", "testing/**", "github.com/stretchr/**",
+	"cmd/testing/**", "cmd/mustertest", sys + "exe/exetest", "fsm/fsmtest", "raftnode/raftnodetest", "system/forecasttest", "transport/tlsconf/tlsconftest", "testing/**", "github.com/stretchr/**",
 }
 
 // command returns the rule for a package of the command line. Each may parse, call and print.
@@ -213,6 +213,12 @@ var rules = []rule{
 	{packages: []string{"raftnode/peers"}, may: []string{"raftnode/internal/received", "raftnode/storage", "proto/muster/v1", hraft, hclog, protobuf, "std"}},
 	{packages: []string{"raftnode"}, may: []string{"raftnode/internal/received", "raftnode/peers", "raftnode/storage", "proto/muster/v1", hraft, hraft + "-autopilot", hclog, protobuf, "std"}},
 
+	// A forecast is a function of its snapshot.
+	{
+		packages: []string{"system/internal/forecast"},
+		may:      []string{"fsm", "system/scheduler", "proto/muster/v1", protobuf, "std"},
+		mayNot:   []string{"context", "crypto/rand", "log/**", "math/rand/**", "net/**", "os/**"},
+	},
 	// A plan is a function of the pool and the time.
 	{
 		packages: []string{"system/scheduler"},

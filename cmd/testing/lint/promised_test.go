@@ -16,7 +16,7 @@ var forUsers = []string{
 	"fsm", "fsm/fsmtest", "fsm/id",
 	"proto/earlier", "proto/muster/v1", "proto/muster/v1/musterv1grpc",
 	"raftnode", "raftnode/peers", "raftnode/raftnodetest", "raftnode/storage",
-	"system", "system/archives", "system/clock", "system/deliver", "system/execs", "system/health", "system/migrate",
+	"system", "system/archives", "system/clock", "system/deliver", "system/execs", "system/forecasttest", "system/health", "system/migrate",
 	"system/output", "system/output/bounds", "system/pmi", "system/route", "system/scheduler", "system/share", "system/webhook",
 	"transport/archive", "transport/client", "transport/environ", "transport/form", "transport/input", "transport/mux",
 	"transport/rpcstatus", "transport/server", "transport/session", "transport/smallfile", "transport/tlsconf",
