@@ -23,7 +23,7 @@ import (
 // For example, an array has 1,000 waiting tasks, of which 64 have worlds and 2 are held. Its row in
 // the queue stands for 998 tasks, and a deferred row for 2.
 //
-// Test: TestQueueOverview in cmd/testing/e2e/inprocess.
+// Tests: TestQueueOverview_* in cmd/testing/e2e/inprocess.
 
 // maxGPUHolders bounds GPUHolders.holders.
 const maxGPUHolders = 100
@@ -87,19 +87,13 @@ func (o *overviewReader) visitWorld(s *State, generation uint64) (cost int) {
 		}
 	}
 	isInRowOfJob := rec.Replica != nil && len(o.names) == 0
-	if !isKeptFromQueue(w) || isInRowOfJob || !o.selects(rec.World, isSeen) {
+	if !w.isDeferredAndWaits() || isInRowOfJob || !o.selects(rec.World, isSeen) {
 		return scanCost
 	}
 	row := &musterv1.QueuedWorld{World: rec.World, Generation: generation, JobGeneration: rec.Replica.GetGeneration()}
 	row.Slots, row.Gpus = sizeOfSpec(rec.Spec)
 	o.addDeferred(row, rec, rec.Deferral, isSeen)
 	return summaryCost
-}
-
-// isKeptFromQueue reports whether w has no hosts, and may not ask for any.
-func isKeptFromQueue(w *world) bool {
-	isPending := w.rec.Condition.Status == musterv1.Status_STATUS_PENDING
-	return w.rec.Deferral != nil && isPending && w.places.Len() == 0
 }
 
 func (o *overviewReader) visitJob(s *State, generation uint64) (cost int) {
@@ -139,7 +133,7 @@ type deferredTasks struct {
 // groupWaitingTasks divides the waiting tasks of an array among its rows.
 func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
 	add := func(d *musterv1.Deferral, count uint32) {
-		i := slices.IndexFunc(groups, func(g deferredTasks) bool { return obstacleOfRow(g.deferral) == obstacleOfRow(d) })
+		i := slices.IndexFunc(groups, func(g deferredTasks) bool { return ObstacleOf(g.deferral) == ObstacleOf(d) })
 		if i < 0 {
 			i, groups = len(groups), append(groups, deferredTasks{deferral: d})
 		}
@@ -149,9 +143,9 @@ func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
 	for _, w := range j.worlds() {
 		d := w.rec.Deferral
 		switch {
-		case w.rec.Deferral == nil && len(w.vacant) > 0:
+		case MayAskForHosts(w.rec) && len(w.vacant) > 0:
 			queued++
-		case isKeptFromQueue(w) && (d.Hold != nil || d.BeginUnixMs != 0):
+		case w.isDeferredAndWaits() && (d.Hold != nil || d.BeginUnixMs != 0):
 			add(d, 1)
 		default:
 			continue
@@ -202,7 +196,7 @@ func rowOfJob(j *job) *musterv1.QueuedWorld {
 
 // addDeferred completes a row from the record of its world or job, and adds it.
 func (o *overviewReader) addDeferred(row *musterv1.QueuedWorld, rec *musterv1.WorldRecord, d *musterv1.Deferral, isSeen bool) {
-	row.Owner, row.Team, row.Obstacle = rec.Owner, rec.Team, obstacleOfRow(d)
+	row.Owner, row.Team, row.Obstacle = rec.Owner, rec.Team, ObstacleOf(d)
 	row.Why = describeDeferredRow(d, o.rights.PermitPrivate("read", rec) == nil)
 	if !isSeen {
 		row = Redact(row)
@@ -210,22 +204,16 @@ func (o *overviewReader) addDeferred(row *musterv1.QueuedWorld, rec *musterv1.Wo
 	o.Deferred = append(o.Deferred, row)
 }
 
-// describeDeferredRow words a deferral briefly, for a table.
+// describeDeferredRow is describeDeferral with the reason of a hold, or the begin time.
 func describeDeferredRow(d *musterv1.Deferral, showsReason bool) string {
+	text := describeDeferral(d)
 	switch {
-	case d.Hold != nil:
-		text := "held"
-		if d.Hold.Holder != "" {
-			text += " by " + d.Hold.Holder
-		}
-		if showsReason && d.Hold.Reason != "" {
-			text += ": " + d.Hold.Reason
-		}
-		return text
-	case d.BeginUnixMs != 0:
-		return fmt.Sprintf("waits for its begin time, %s UTC", time.UnixMilli(d.BeginUnixMs).UTC().Format(time.DateTime))
+	case d.Hold.GetReason() != "" && showsReason:
+		return text + ": " + d.Hold.Reason
+	case d.Hold == nil && d.BeginUnixMs != 0:
+		return fmt.Sprintf("%s, %s UTC", text, time.UnixMilli(d.BeginUnixMs).UTC().Format(time.DateTime))
 	}
-	return "its array may not start further tasks yet"
+	return text
 }
 
 // listHolders turns the sums of the owners into the list of the answer.
@@ -251,16 +239,4 @@ func (read StepReader) VisibleHosts(r Rights) (hosts []PoolHost, _ error) {
 		return scanCost
 	})
 	return hosts, err
-}
-
-func obstacleOfRow(d *musterv1.Deferral) musterv1.JobSummary_Obstacle {
-	switch {
-	case d.Hold.GetKind() == musterv1.Hold_KIND_ADMIN:
-		return musterv1.JobSummary_OBSTACLE_HELD_BY_ADMIN
-	case d.Hold != nil:
-		return musterv1.JobSummary_OBSTACLE_HELD_BY_USER
-	case d.BeginUnixMs != 0:
-		return musterv1.JobSummary_OBSTACLE_BEGIN_TIME
-	}
-	return musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT
 }

@@ -1,7 +1,6 @@
 package system
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -79,7 +78,7 @@ func (s *System) AwaitDecision(ctx context.Context, answer *musterv1.UpsertWorld
 		if pending != nil {
 			answer = proto.CloneOf(answer) // the state keeps it for a retry
 			if answer.Condition = pending; answer.Changed {
-				answer.Note = cmp.Or(l.whyNotInTurn(answer.Generation), note)
+				answer.Note = l.noteOnWait(answer.Generation, note)
 			}
 			return answer
 		}
@@ -119,21 +118,31 @@ func (s *System) AwaitJobDecision(ctx context.Context, answer *musterv1.SubmitJo
 	return answer
 }
 
-// whyNotInTurn says why a world waits; empty if it only lacks hosts, which the state explains.
-func (l *leadership) whyNotInTurn(generation uint64) string {
+// noteOnWait says why a new world waits. ofState is the state's note, which describes the hosts. It
+// knows neither the world's turn nor the resource that is short.
+func (l *leadership) noteOnWait(generation uint64, ofState string) string {
 	plan := l.planner.latest()
 	i, isQueued := l.indexQueue(plan).worlds[generation]
 	if !isQueued {
-		return ""
+		return ofState
 	}
 	impossible, hasAdvice := plan.WhyImpossible(i)
 	switch {
 	case hasAdvice:
 		return cannotRun + impossible
-	case impossible != "" || plan.Queue[i].LacksHosts():
-		return ""
+	case impossible != "":
+		return ofState
+	case !plan.Queue[i].LacksHosts():
+		return fsm.WaitsForTurn + ": " + plan.Why(i)
 	}
-	return fsm.WaitsForTurn + ": " + plan.Why(i)
+	asksOnlyForSlots := fsm.DemandOf(plan.Queue[i].Record()).Each == fsm.Room{Slots: 1}
+	if ofState == "" || asksOnlyForSlots || plan.AwaitsTurn(i) {
+		return ofState
+	}
+	if shortage, _ := plan.Shortage(i); shortage == musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE {
+		return ofState // it says what is out of service
+	}
+	return ofState + "; " + plan.Why(i)
 }
 
 // CheckTimeLimit refuses a longer time limit that would delay a reservation, unless an

@@ -88,8 +88,8 @@ func compareHostNames(a, b string) int {
 	return cmp.Or(cmp.Compare(stem(a), stem(b)), cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
 }
 
-// usefulSpan returns a span that shows the next start of each job of the caller, and half of the
-// expected ends. It depends only on jobs that the caller may see.
+// usefulSpan returns a span that shows the next start of each job of the caller, half of the
+// expected ends, and the drains soon after. It depends only on jobs that the caller may see.
 func (d *drawing) usefulSpan() time.Duration {
 	lastNs := d.nowNs
 	var ends []int64
@@ -110,7 +110,14 @@ func (d *drawing) usefulSpan() time.Duration {
 		slices.Sort(ends)
 		lastNs = max(lastNs, ends[len(ends)/2])
 	}
-	return time.Duration(lastNs-d.nowNs) * 3 / 2
+	span := time.Duration(lastNs-d.nowNs) * 3 / 2
+	withDrains := span
+	for _, h := range d.hosts {
+		if until := time.Duration(drainNs(h) - d.nowNs); drainNs(h) != 0 && until < 2*span {
+			withDrains = max(withDrains, until*9/8)
+		}
+	}
+	return withDrains
 }
 
 func (d *drawing) isHidden(stay forecast.Stay) bool {
@@ -256,6 +263,7 @@ func (d *drawing) drawOwnJobs() {
 	d.Cut = len(jobs) > maxOwnRows
 	for _, job := range jobs[:min(len(jobs), maxOwnRows)] {
 		row := &musterv1.Timeline_Row{Kind: musterv1.Timeline_Row_KIND_OWN_JOB, CountsSlots: countsSlots[job]}
+		rows[job].flatten()
 		d.addRow(row, rows[job])
 		row.Name = row.Bars[0].Job
 	}

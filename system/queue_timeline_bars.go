@@ -100,6 +100,22 @@ func (b *jobBars) add(label *musterv1.TimelineBar, e extent) {
 	job.add(e)
 }
 
+// flatten turns the tasks or replicas of each job into one rectangle that encloses them. A thin row
+// has no room for their steps.
+func (b *jobBars) flatten() {
+	for _, job := range b.jobs {
+		if !job.label.IsJob {
+			continue
+		}
+		whole := extent{from: timelineColumns, height: slices.Max(job.profile[:])}
+		for _, e := range job.slabs() {
+			whole.from, whole.to = min(whole.from, e.from), max(whole.to, e.to)
+		}
+		job.profile = profile{}
+		job.add(whole)
+	}
+}
+
 // layOut gives a row its bars, and raises its size if they need more lanes. It reports whether it
 // has left out bars. Those of the caller are left out last.
 func (b *jobBars) layOut(row *musterv1.Timeline_Row) (isCut bool) {

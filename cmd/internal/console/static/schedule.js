@@ -15,7 +15,7 @@ const CLASSES = { KIND_UNSPECIFIED: "runs", KIND_EXPECTED: "expected", KIND_DRAI
 /** In pixels: the least height of a bar with a name, and the bounds of a row. */
 const LINE = 13, MIN_ROW = 24, MAX_ROW = 56;
 /** The least distance between two times on the axis, in pixels. */
-const TICK_ROOM = 110;
+const TICK_ROOM = 60;
 
 /** The key of the bar that is described. */
 let selected = "";
@@ -24,7 +24,7 @@ let selected = "";
 const unitOf = row => row.countsSlots ? "slot" : "GPU";
 /** @param {TimelineRow} row */
 const titleOf = ({ kind, name = "" }) =>
-  kind === "KIND_TEAM" ? teamName(name) : kind === "KIND_OTHERS" ? "others" : kind === "KIND_DRAINS" ? "planned drains" : name;
+  kind === "KIND_TEAM" ? teamName(name) : kind === "KIND_OTHERS" ? "others" : kind === "KIND_DRAINS" ? "drains" : name;
 /** @param {TimelineRow} row */
 const isSum = ({ kind }) => Boolean(kind) && kind !== "KIND_OWN_JOB";
 /** @param {TimelineBar} bar */
@@ -39,7 +39,7 @@ const peak = bars => Math.max(0, ...bars.map(({ left: at = 0 }) =>
 /** Describes all bars of a row that have the same key. @param {TimelineRow} row @param {TimelineBar} bar */
 function describe(row, bar) {
   const alike = row.bars?.filter(other => keyOf(row, other) === keyOf(row, bar)) ?? [];
-  const amount = (alike.length > 1 ? "up to " : "") + plural(peak(alike), unitOf(row)), isExpected = bar.kind === "KIND_EXPECTED";
+  const amount = (alike.length > 1 || row.kind && bar.isJob ? "up to " : "") + plural(peak(alike), unitOf(row)), isExpected = bar.kind === "KIND_EXPECTED";
   const where = row.kind ? "" : " on " + row.name;
   if (bar.kind === "KIND_DRAIN") return row.kind ? `Planned drains take ${amount}.` : `${row.name} is drained at ${clockText(row.drainUnixMs)}.`;
   if (!bar.generation) return `${row.kind ? titleOf(row) : "others"}: ${isExpected ? "expected" : "running"} jobs, ${amount}${where}.`;
@@ -77,20 +77,26 @@ function heightOf(row, largest) {
 /** @param {TimelineRow} row */
 function heading(row) {
   const { kind, name = "", size = 0, isClosed, drainUnixMs } = row;
-  const note = drainUnixMs ? "drains " + clockText(drainUnixMs) : isClosed ? "closed" : (isSum(row) ? "≤ " : "") + plural(size, unitOf(row));
+  const note = drainUnixMs ? "drains " + clockText(drainUnixMs) : isClosed ? "closed" : (isSum(row) ? "peak " : "") + plural(size, unitOf(row));
   return h("div", { class: "label-of" }, kind ? h("b", null, titleOf(row)) : link(hostLink(name), name), dim(note));
+}
+
+/** Midnight shows its date, so the other times need none. @param {number} unixMs */
+function tickText(unixMs) {
+  const date = new Date(unixMs);
+  return date.getHours() + date.getMinutes() ? date.toTimeString().slice(0, 5) : date.toDateString().slice(4, 10);
 }
 
 /** @param {Timeline} timeline */
 function axis({ fromUnixMs, spanNs }) {
-  const from = Number(fromUnixMs), span = Number(spanNs) / 1e6, width = Math.min(innerWidth, 1360) - 180;
+  const from = Number(fromUnixMs), span = Number(spanNs) / 1e6, width = Math.min(innerWidth, 1360) - 160;
   const steps = [0.25, 0.5, 1, 2, 3, 6, 12, 24, 48, 96, 168].map(hours => hours * 3600e3);
-  const step = steps.find(ms => ms / span * width >= Math.min(TICK_ROOM, width / 2.5)) ?? span;
+  const step = steps.find(ms => ms / span * width >= Math.max(TICK_ROOM, width / 12)) ?? span;
   const local = from - new Date(from).getTimezoneOffset() * 60e3, first = step - local % Math.min(step, 86400e3);
   const ticks = Array.from({ length: Math.ceil((span - first) / step) }, (_, i) => first + i * step)
-    .filter(ms => ms / span * width > 60 && (span - ms) / span * width > 20);
+    .filter(ms => ms / span * width > 45 && (span - ms) / span * width > 15);
   return h("div", { class: "hours", "aria-hidden": true }, h("time", { class: "now" }, "now"),
-    ticks.map(ms => h("time", { style: { left: 100 * ms / span + "%" } }, clockText(from + ms).replace(/ 00:00$/, ""))));
+    ticks.map(ms => h("time", { style: { left: 100 * ms / span + "%" } }, tickText(from + ms))));
 }
 
 /** @param {Timeline} timeline */
@@ -102,7 +108,9 @@ function picture(timeline) {
 
   /** @param {TimelineRow} row */
   function track(row) {
-    const pixels = heightOf(row, largest), size = isSum(row) ? largest * pixels / MAX_ROW : row.size ?? 1, seen = new Set();
+    const pixels = heightOf(row, largest), seen = new Set();
+    // All teams have one scale. A few drained hosts would be invisible on it.
+    const size = isSum(row) && row.kind !== "KIND_DRAINS" ? largest * pixels / MAX_ROW : row.size ?? 1;
     return h("div", { class: row.isClosed ? "track closed" : isSum(row) ? "track sum" : "track", style: { height: pixels + "px" } }, row.bars?.map(bar => {
       const { left = 0, width = 0, bottom = 0, height = 0 } = bar, key = keyOf(row, bar), isFirst = !seen.has(key);
       seen.add(key);
@@ -113,7 +121,7 @@ function picture(timeline) {
         onPointerEnter: () => select(key),
       };
       const fitsName = !isSum(row) && bar.kind !== "KIND_DRAIN" && pixels * height / size >= LINE && width / columns * innerWidth > 50;
-      const text = fitsName && [nameOf(bar), !bar.isOwn && bar.owner && h("small", null, " ", bar.owner)];
+      const text = fitsName && [nameOf(bar), !bar.isOwn && bar.owner && h("small", null, ` (${bar.owner})`)];
       // The further bars of a job are only for the eye and the pointer.
       return isFirst ? h("button", {
         ...props, key, type: "button", tabIndex: key === shown.key ? 0 : -1, "aria-label": describe(row, bar), onFocus: props.onPointerEnter,

@@ -284,10 +284,9 @@ func TestPictures(t *testing.T) {
 		take("phone-jobs", allJobs)
 	})
 	play(t, func(s *stage) {
-		s.share()
-		p := s.logIn()
-		p.visit("#/queue")
-		p.see(".queue", "large", "tune", "eval")
+		p := s.viewQueue(s.lab())
+		p.see(".plan .expected.own", "finetune")
+		p.do(chromedp.EmulateViewport(1280, 1000))
 		p.picture(filepath.Join(*pictures, "queue"), "webp")
 	})
 }
