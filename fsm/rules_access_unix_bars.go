@@ -17,7 +17,7 @@ import (
 // The script unix_logins_bars.txt in testdata shows the rules.
 
 const (
-	// With so many stored bars, no login creates an identity any more.
+	// With so many stored bars, logins no longer create identities.
 	maxBarsForLogins = 1 << 14
 	// maxBars leaves room for a bar of each identity that exists by then.
 	maxBars = maxBarsForLogins + maxIdentities

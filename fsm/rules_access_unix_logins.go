@@ -121,7 +121,6 @@ func checkGroupRule(rule *musterv1.GroupRule) *musterv1.Outcome {
 
 // ruleText describes the rights that a rule gives, for example "a user of team lab".
 func ruleText(rule *musterv1.GroupRule) string {
-	// Omits World, UnixUser, Logins: a rule has none of them.
 	return GrantText(&musterv1.Grant{Role: rule.Role, Team: rule.Team})
 }
 
@@ -190,8 +189,7 @@ func (s *State) applyVouch(q *musterv1.VouchRequest) *musterv1.Outcome {
 	}
 	if rec == nil {
 		rec = &musterv1.AccessRecord{
-			Name: q.UnixUser,
-			// Omits World, Logins: only procs and hosts have them.
+			Name:        q.UnixUser,
 			Grant:       &musterv1.Grant{Role: rule.Role, Team: rule.Team, UnixUser: q.UnixUser},
 			SinceUnixMs: s.entry.wallMs,
 		}

@@ -34,7 +34,6 @@ func (s *State) Vouch(host Rights, q *musterv1.VouchRequest) (*musterv1.Caller, 
 		Group: rule.Group, Voucher: host.record.GetName(), Machine: host.vouchingMachine(q),
 		Number: s.core.Number, UntilNs: untilNs, UntilUnixMs: untilUnixMs,
 	}
-	// Omits Rank, Address, Browser.
 	caller := &musterv1.Caller{Kind: musterv1.Caller_KIND_IDENTITY, Name: rec.GetName(), Serial: rec.GetLoginSerial(), UnixLogin: login}
 	return caller, lifetime, nil
 }

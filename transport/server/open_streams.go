@@ -179,7 +179,7 @@ func (s *Server) Reauthorize() {
 			refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_DROPPED, Message: "your rights have changed: call again"}
 		}
 		if refusal == nil && s.hasExpired(o.token.Load()) {
-			refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_DROPPED, Message: loginExpired.Message}
+			refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_DROPPED, Message: "the token of this stream has expired: call again"}
 		}
 		if refusal != nil {
 			o.end(rpcstatus.Error(refusal))

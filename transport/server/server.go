@@ -166,6 +166,7 @@ type Server struct {
 	queue      *admit.Queue
 
 	readers          share.Lanes // of output, by caller
+	firstLogins      share.Lanes // by the host that vouches
 	refusalPacer     refusalPacer
 	throttled        AlarmClock
 	streams          openStreams

@@ -16,7 +16,7 @@ import (
 
 // The token of a Unix login is its Caller, signed with the cluster's secret. So every node verifies
 // it, and the log needs no entry for it. The state checks the rights of that caller at each request
-// (fsm/rules_access_unix_logins.go). The expiry is checked here, since a call may outlast its token.
+// (fsm/rules_access_unix_logins.go). Only the expiry is checked here: a call may outlast its token.
 //
 // A stream lasts as long as the newest token that its node has seen of the same identity from the
 // same host. The leader sees each token when it makes it, so a client that keeps renewing keeps its
@@ -77,11 +77,17 @@ func (s *Server) readLogin(ctx context.Context, q *musterv1.VouchRequest) (user 
 	return user, lifetime, rpcstatus.Error(refusal)
 }
 
-// recordFirstLogin writes a login to the log, with only the group that has admitted the user.
+// recordFirstLogin writes a login to the log, with only the group that has admitted the user. The
+// admission queue counts the call as a read, so a host gets only one such write at a time.
 func (s *Server) recordFirstLogin(ctx context.Context, q *musterv1.VouchRequest, group string) error {
 	first := proto.CloneOf(q)
 	first.Groups = []string{group}
 	sit := share.Stand(ctx)
+	leave, err := s.firstLogins.Enter(ctx, s.flowOf(callerOf(ctx), "").Caller, 1, 1)
+	if err != nil {
+		return statusOf(err)
+	}
+	defer leave()
 	c := &musterv1.Command{Body: &musterv1.Command_Vouch{Vouch: first}}
 	if _, err := apply(ctx, s, c, (*musterv1.Outcome).GetBody); err != nil {
 		return err
@@ -120,8 +126,8 @@ func (s *Server) identifyUnixLogin(from *mux.Remote, token tlsconf.Token) (*must
 	return caller, nil
 }
 
-// noteUnixLogin records the use of a valid token. It keeps the fingerprint of the last use, which
-// tells whether the identity's lasting token still needs the secret from before a rotation.
+// noteUnixLogin records the use of a valid token. It keeps the fingerprint of the last use, since a
+// rotation must know which secret the identity's lasting token has.
 func (s *Server) noteUnixLogin(caller *musterv1.Caller) {
 	stored, _ := s.uses.Load(caller.Name)
 	last, _ := stored.(use)

@@ -43,7 +43,7 @@ func Identities(t *Buffer, list *musterv1.ListResponse) {
 	}
 }
 
-// unixLoginText says whether an identity vouches for Unix users, or has logged in as one.
+// unixLoginText marks an identity that vouches for Unix users, or has logged in as one.
 func unixLoginText(rec *musterv1.AccessRecord) string {
 	switch {
 	case rec.GetGrant().GetLogins():
@@ -54,7 +54,7 @@ func unixLoginText(rec *musterv1.AccessRecord) string {
 	return ""
 }
 
-// GroupRules lists the rules for Unix groups in the order in which they apply, and the barred users.
+// GroupRules lists the rules for Unix groups, the oldest first, and the barred users.
 func GroupRules(t *Buffer, list *musterv1.ListResponse) {
 	var rules, bars [][]string
 	for _, rule := range list.GetGroupRules() {

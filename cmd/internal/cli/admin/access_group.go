@@ -54,7 +54,6 @@ refuses those that have another team or a higher role.`,
 					t.Line("The members of the Unix group %s can no longer log in through it. Their identities remain.", req.Group)
 					return
 				}
-				// Omits World, UnixUser, Logins: a rule has none of them.
 				grant := &musterv1.Grant{Role: req.Role, Team: req.Team}
 				t.Line("Each member of the Unix group %s can now log in as %s, on hosts that have the cluster's secret or --logins.",
 					req.Group, fsm.GrantText(grant))

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -205,6 +207,29 @@ func TestUnixLogin_RefusedUsersDoNotSlowTheirHost(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.LessOrEqual(t, timeOf(&musterv1.VouchRequest{UnixUser: "eve"}, notAllowed), admitted+10*time.Millisecond)
 		require.NotContains(t, alarmsOf(c.Leader()), "refuses")
+	})
+}
+
+func TestUnixLogin_FloodOfOneHostDelaysNoOther(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		flooder, other := c.newVoucher(t, "flooder"), c.newVoucher(t, "gate")
+		other.logIn("bob")
+		c.Network.SetDelay(time.Millisecond)
+		const flood = 100
+		var admitted atomic.Int64
+		var calls sync.WaitGroup
+		for i := range flood {
+			calls.Go(func() {
+				if _, err := flooder.try(fmt.Sprint("student", i)); err == nil {
+					admitted.Add(1)
+				}
+			})
+		}
+		c.Eventually("the flood's first login", func() bool { return admitted.Load() > 0 })
+		other.logIn("ann")
+		require.Less(t, admitted.Load(), int64(flood/2), "ann has waited for the flood")
+		calls.Wait()
+		require.EqualValues(t, flood, admitted.Load())
 	})
 }
 
