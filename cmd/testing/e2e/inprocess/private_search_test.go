@@ -33,7 +33,7 @@ var (
 	otherMethods = strings.Fields(`UpsertWorld SubmitJob Exec Signal SetTimeLimit SetPriority Defer Restart ChangeJob Stop DeleteWorld
 		Start ScheduleHost SetTeam Join Leave Session FindArchive UploadArchive HeldArchives CopyArchive ReadArchive CommitArchive
 		FindLeader RestoreState RegisterNode RejoinNode RemoveNode TransferLeader Set ReleaseAlarm
-		Invite Take List Revoke WhoAmI OpenBrowser CloseBrowser Secure Rotate Retire ServeExec Attend`)
+		Invite Take List Revoke SetGroupRule Vouch WhoAmI OpenBrowser CloseBrowser Secure Rotate Retire ServeExec Attend`)
 )
 
 func methodsOfAPI() map[string]protoreflect.MethodDescriptor {
