@@ -31,6 +31,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "host/statedir/shared.go":         1, // the user of a program, which ends with its machine
 		in + "host/images/files.go":            1, // an evicted image, whose note is durably gone
 		in + "host/images/local.go":            1, // the files of a container, which ends with its machine
+		in + "host/logins/socket.go":           1, // a socket, which ends with its machine
 		in + "host/logs/logs.go":               4, // logs, with their markers and series
 		child + "keeper/output/log.go":         1, // the rotation of a log
 		child + "keeper/output/times.go":       1,

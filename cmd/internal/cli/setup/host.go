@@ -164,7 +164,8 @@ func (r *hostRun) logIn(access client.Config, hasToken bool) error {
 		r.c.Warn("the invitation was not created with --role host; revoke it, and repeat this command with the invitation of a host")
 	}
 	if r.isLoginNode() && !answer.GetGrant().GetLogins() {
-		r.c.Warn(fmt.Sprintf("users cannot log in here yet; on a server, run: muster access add %s --role host --logins", answer.GetName()))
+		invited, _, _ := strings.Cut(answer.GetName(), "/") // All machines of one invitation share the right.
+		r.c.Warn("users cannot log in here, since " + invited + " lacks that right; grant it with the flag --logins of 'muster access add'")
 	}
 	return r.deleteInvitation()
 }

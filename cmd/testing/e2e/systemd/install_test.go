@@ -119,15 +119,16 @@ func TestInstall_StudentsNeedOnlyTheirAccounts(t *testing.T) {
 	m.addStudent("dana")
 	m.addStudent("emil")
 	m.await(as("dana", "muster whoami"))
-	const nested = `sbatch --wait --output outer --wrap 'sbatch --wait --output inner --wrap "id -un"' || cat outer; cat inner`
-	require.Regexp(t, `\ndana$`, m.run(as("dana", nested)))
+	const sbatch = "sbatch --mem 256M " // the guest is too small for the team's default
+	m.run(as("dana", sbatch+`--wait --output outer --wrap '`+sbatch+`--output inner --wrap "id -un"' || { cat outer; false; }`))
+	require.Equal(t, "dana", m.await("grep . ~dana/inner"))
 
-	danas := m.run(as("dana", "sbatch --parsable --wrap 'sleep 1000'"))
-	anns := m.start("ann", "") // of another team
+	danas := m.run(as("dana", sbatch+"--parsable --wrap 'sleep 1000'"))
+	m.run(as("ann", "muster submit --name private-name -- sleep 1000")) // ann is in another team
 	queue := m.run(as("emil", "squeue --noheader --format '%u %P'"))
 	require.Contains(t, queue, "dana gpu")
 	require.Contains(t, queue, "ann")
-	require.NotContains(t, m.run(as("emil", "muster jobs --all")), anns.world)
+	require.NotContains(t, m.run(as("emil", "muster jobs --all")), "private-name")
 	out, ok := m.try(as("emil", "scancel "+danas))
 	require.False(t, ok, out)
 
@@ -136,18 +137,16 @@ func TestInstall_StudentsNeedOnlyTheirAccounts(t *testing.T) {
 		require.Contains(t, m.await(as("emil", "muster whoami")), "emil")
 	}
 	m.run(as("dana", "scancel "+danas))
-}
+	m.run(as("ann", "muster cancel private-name"))
 
-func TestSetup_MakesALoginNode(t *testing.T) {
-	m := installed(t)
-	m.addStudent("fred")
+	// The same machine becomes a login node.
 	t.Cleanup(func() {
 		m.run("systemctl stop muster-host")
 		m.run(strings.Replace(setUpHost, " -- ", " --force -- ", 1))
 	})
 	m.run("systemctl stop muster-host")
 	require.Contains(t, m.run("muster setup host --force -- --login-node"), "muster whoami")
-	require.Contains(t, m.await(as("fred", "muster whoami")), "fred")
+	require.Contains(t, m.await(as("emil", "muster whoami")), "emil")
 	m.await("systemctl show -P StatusText muster-host | grep 'login node; serving'")
 }
 
