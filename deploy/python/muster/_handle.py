@@ -91,11 +91,27 @@ class JobHandle(ABC):
             raise Refused(f"cannot requeue {self.name}: it has ended; use again()", api.REASON_CONTRADICTS)
         self._client.requeue(self.name)
 
+    def hold(self, *, reason: str = "") -> bool:
+        """Keep it out of the queue until release(), as `muster hold` does. Return False if it was already held in this way."""
+        return self._defer(api.DeferRequest(hold=api.Hold(reason=text("reason", reason))))
+
+    def release(self) -> bool:
+        """Let it join the back of the queue, as `muster release` does. Return False if it was not held."""
+        return self._defer(api.DeferRequest(release=api.DeferRequest.Release()))
+
     def set_priority(self, priority: int) -> None:
         """Change the priority without a restart. Only an administrator may raise it above 0."""
         found = self._find()
         generation = found.part.generation if found.HasField("part") else self.generation
         self._client.call(api.SetPriorityRequest(name=self.name, generation=generation, priority=priority))
+
+    def _defer(self, request: api.DeferRequest) -> bool:
+        request.name, request.generation = self.name, self.generation
+        answer = self._client.call(request)
+        if answer.kept:
+            why = f"somebody else's hold stays on {answer.kept} of its tasks; ask an operator to release them"
+            raise Refused(f"cannot change all of {self.name}: {why}", api.REASON_NOT_ALLOWED)
+        return answer.changed
 
     def _repeat(self: _Self, request: api.ChangeJobRequest) -> _Self:
         request.job, request.generation = self.name, self.generation

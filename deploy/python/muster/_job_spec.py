@@ -8,6 +8,7 @@ from typing import Any, cast
 
 from . import api
 from ._array import to_array
+from ._begin import add_deferral
 from ._environment import export_items, exported
 from ._image import image_stem, mount_items
 from ._input import StrPath, text
@@ -20,9 +21,12 @@ from ._ulimits import add_ulimits
 _ONLY_ROLE = "main"
 # The length of a name before its number. It leaves room for the names of the worlds.
 _MAX_PREFIX = 24
-_DEPENDENCIES = "after", "after_any", "after_failure"
+_DEPENDENCIES = "after", "after_any", "after_failure", "after_start"
 # These keys are no defaults for roles. The key "after" of a role has another meaning.
-_OF_JOB = *_DEPENDENCIES, "after_namesakes", "array", "at_once", "export", "max_failed", "name", "primary", "private", "replace", "roles"
+_OF_JOB = (
+    *_DEPENDENCIES, "after_namesakes", "array", "at_once", "begin", "export", "hold", "max_failed", "name", "primary", "private",
+    "replace", "roles",
+)  # fmt: skip
 # A role adds to the items of these defaults.
 _PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
 # These keys of job files have other keywords.
@@ -51,7 +55,9 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
         spec.array.max_failed = to_count("max_failed", top.get("max_failed"))
     for key in _DEPENDENCIES:
         for name in sorted(set(_names(key, top.get(key, ())))):
-            spec.after.append(api.Dependency(name=name, any_end=key == "after_any", only_failure=key == "after_failure"))
+            spec.after.append(
+                api.Dependency(name=name, any_end=key == "after_any", only_failure=key == "after_failure", on_start=key == "after_start")
+            )
     defaults = {key: value for key, value in top.items() if key not in _OF_JOB}
     uploads, keeps_policy = [], False
     for name, given in roles.items():
@@ -79,6 +85,7 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     move_script_to_job(spec)
     request = api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace"), keep_job_restart=keeps_policy)
     request.spec.job = place_number(request, spec.job)
+    add_deferral(request, top.get("hold"), top.get("begin"))
     _warn_of_late_roles(spec)
     return request, uploads
 

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, TypeAlias, TypedDict, TypeVar, cast
 
 from . import api
+from ._begin import Begin
 from ._hosts import host_names
 from ._image import Mounts, to_image
 from ._input import StrPath, is_true, text
@@ -121,6 +122,8 @@ class SubmitSettings(WorldSettings, total=False):
     log_file: StrPath | None
     error_file: StrPath | None
     store_script: bool
+    hold: bool
+    begin: Begin | None
     requeue_at_limit: int | None
 
 
@@ -134,7 +137,7 @@ _NUMBERS = (
 )  # fmt: skip
 _SWITCHES = (
     *_OF_STARTUP, "open", "distinct_hosts", "whole_hosts", "requeue", "preemptible", "private", "replace", "store_script",
-    "after_namesakes",
+    "after_namesakes", "hold",
 )  # fmt: skip
 _NEVER = _AUTO = -1
 _MAX_EXIT_CODE = 255

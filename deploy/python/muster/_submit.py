@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Iterable, Sequence
 
 from . import api
+from ._begin import add_deferral
 from ._caller import Caller, is_open
 from ._environment import export_items, exported
 from ._errors import Refused
@@ -51,12 +52,14 @@ def submit_request(
     error_file, store_script = settings.pop("error_file", None), settings.pop("store_script", False)
     if error_file == "":
         raise ValueError("cannot use error_file: it is empty; give a file, such as 'logs/%x-%r.err'")
+    hold, begin = settings.pop("hold", False), settings.pop("begin", None)
     here, cwd = text("the working directory", working_directory()), text("cwd", settings.get("cwd") or "")
     if upload is None and not os.path.isabs(cwd):
         settings["cwd"] = join_path(here, cwd)
     is_private = settings.get("private") or (settings.get("spec") or api.WorldSpec()).private
     default_name = PRIVATE_NAME if is_private else name_of(words or [image_stem(image or "")])
     request = upsert_request(default_name if name is None else text("name", name), words, settings)
+    add_deferral(request, hold, begin)
     request.numbered = name is None
     request.spec.world = place_number(request, request.spec.world)
     request.spec.log_file = request.spec.log_file or text("log_file", local_path(log_file or ""))

@@ -40,6 +40,19 @@ class Handles(unittest.TestCase):
                 self.assertEqual(0, job.again().wait(PATIENCE))
                 self.assertEqual(0 if kind else 7, found.exit_code())
 
+    def test_hold_and_release(self) -> None:
+        for kind in {}, {"array": [1, 2]}:
+            with self.subTest(kind):
+                job = operator.submit(["true"], hold=True, **kind)
+                follower = operator.submit(["true"], after_start=job)
+                self.assertEqual(0, operator.submit(["true"], begin=0.2).wait(PATIENCE))
+                self.assertTrue(job.hold(reason="no data"))
+                self.assertEqual((api.STATUS_PENDING, "no data"), (job.summary().status, job.summary().deferral.hold.reason))
+                self.assertFalse(follower.release())
+                self.assertIsNone(follower.exit_code())
+                self.assertTrue(job.release())
+                self.assertEqual((0, 0), (job.wait(PATIENCE), follower.wait(PATIENCE)))
+
     def test_tasks(self) -> None:
         first = operator.submit(["true"], on=NOWHERE)
         array = operator.submit(["sh", "-c", "echo task; exit $MUSTER_ARRAY_INDEX"], array=[3, 4, 5], after_any=first)

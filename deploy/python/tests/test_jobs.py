@@ -4,7 +4,9 @@ import io
 import json
 import os
 import sys
+import time
 import unittest
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -96,7 +98,29 @@ class Requests(unittest.TestCase):
             (["--error-file", "%x.err"], {"error_file": "%x.err"}),
             (["--after-failure", "b", "--after-namesakes"], {"after_failure": "b", "after_namesakes": True}),
         ]
-        self.rules = 4
+        self.compare(4, cases)
+
+    def test_same_hold_and_begin_time_as_the_flags(self) -> None:
+        begin = datetime.now().replace(microsecond=0) + timedelta(hours=2)
+        cases: list[tuple[list[str], dict[str, Any]]] = [
+            (["--hold", "--begin", begin.isoformat()], {"hold": True, "begin": begin}),
+            (["--array", "0-9", "--hold", "--begin", f"{begin:%H:%M}"], {"array": range(10), "hold": "yes", "begin": f"{begin:%H:%M}"}),
+            (["--begin", f"{begin:%F %T} UTC"], {"begin": f"{begin:%F %T} UTC"}),
+            (["--begin", "tomorrow"], {"begin": "tomorrow"}),
+            (["--begin", "now"], {"begin": "now", "hold": False}),
+            (["--after-start", "b"], {"after_start": "b"}),
+        ]
+        self.compare(7, cases)
+        for delay in "now+2hours", "now+7200", "2h", "in 120 min", timedelta(hours=2), 7200:
+            earliest = time.time() + 7200
+            self.client.submit(["true"], export="NONE", begin=delay)
+            self.assertTrue(earliest - 1 <= self.server.upserts.pop().deferral.begin_unix_ms / 1000 <= time.time() + 7201, delay)
+        for wrong in "soon", "", "2027-02-30", time.time(), -5:
+            with self.assertRaisesRegex(ValueError, "cannot use begin"):
+                self.client.submit(["true"], export="NONE", begin=wrong)
+
+    def compare(self, rules: int, cases: list[tuple[list[str], dict[str, Any]]]) -> None:
+        self.rules = rules
         for flags, keywords in cases:
             with self.subTest(flags=flags):
                 self.client.submit(["python3", "trial.py"], export="PATH", **keywords)

@@ -97,6 +97,7 @@ class Settings(unittest.TestCase):
         flags |= {"file", "array", "after", "after-any", "dry-run"}  # these describe jobs, or submit nothing
         # test_jobs.py compares these.
         flags |= {"log-file", "error-file", "store-script", "requeue-at-limit", "max-failed", "after-failure", "after-namesakes"}
+        flags |= {"after-start", "hold", "begin"}
         self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
 
     def test_same_request_as_the_command(self) -> None:
