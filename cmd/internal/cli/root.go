@@ -104,6 +104,7 @@ func sections() []section {
 			"exec": inspect.NewExec, "forward": inspect.NewForward,
 			"ssh-config": inspect.NewSSHConfig, "ssh-proxy": inspect.NewSSHProxy, "ssh-server": plain(inspect.NewSSHServer),
 			"stats": jobs.NewStats, "wait": jobs.NewWait, "cancel": jobs.NewCancel, "again": jobs.NewAgain, "requeue": jobs.NewRequeue,
+			"hold": jobs.NewHold, "release": jobs.NewRelease,
 		}},
 		{title: slurmSection},
 		{"Sharing", map[string]builder{"queue": admin.NewQueue, "usage": admin.NewUsage, "team": admin.NewTeam}},

@@ -27,7 +27,7 @@ var flagsForSlurm = map[string]string{
 	"exclusive": "--whole-hosts", "nodelist": "--hosts", "nodefile": "--hosts", "exclude": "--avoid-hosts",
 	"partition": "--on partition=NAME", "constraint": "--on KEY=VALUE",
 	"output": "--log-file", "error": "--error-file", "chdir": "--cwd", "job-name": "--name", "comment": "--label",
-	"dependency": "--after, --after-any, --after-failure or --after-namesakes", "nice": "--priority",
+	"dependency": "--after, --after-any, --after-failure, --after-start or --after-namesakes", "nice": "--priority",
 	"time": "--time", "signal": "--warn", "no-requeue": "--restart never, which is the default",
 	"wait": "--wait", "test-only": "--dry-run", "wrap": "-- sh -c COMMAND",
 }

@@ -21,7 +21,7 @@ var (
 	showsWholeArray = []string{
 		"jobs", "queue", "explain", "logs", "ps", "stats", "watch", "job get", "world get", "world history", "world dump",
 	}
-	takesSeveralTasks = []string{"cancel", "wait", "requeue", "job stop", "world stop"}
+	takesSeveralTasks = []string{"cancel", "wait", "requeue", "hold", "release", "job stop", "world stop"}
 )
 
 // acceptTaskRanges lets the command of a command line take such ids, if it takes a job.

@@ -27,6 +27,27 @@ var (
 // Time parses a time in the past. Without a zone it is in UTC, like all times that Muster prints,
 // and zoned is false. A time of day without a date means its most recent occurrence.
 func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
+	return timeIn(text, now, time.UTC, false)
+}
+
+// FutureTime parses a time, or a duration from now such as 2h, "in 2h" or now+2h. Without a zone a
+// time is in the zone of now. A time of day without a date means its next occurrence.
+func FutureTime(text string, now time.Time) (time.Time, error) {
+	span := strings.TrimPrefix(strings.TrimPrefix(tidy(text), "in "), "now")
+	delay, err := Duration(span)
+	if err == nil {
+		return now.Add(delay), nil
+	}
+	t, _, timeErr := timeIn(text, now, now.Location(), true)
+	if errors.Is(timeErr, errNoTime) {
+		return t, explained(err, "give a duration such as 2h, or a time such as 18:00, tomorrow or 2026-03-01T08:00")
+	}
+	return t, timeErr
+}
+
+// timeIn parses a time that is in defaultZone unless it names its own. isAhead chooses between the
+// next and the most recent occurrence of a time of day.
+func timeIn(text string, now time.Time, defaultZone *time.Location, isAhead bool) (t time.Time, zoned bool, err error) {
 	text, _, _ = strings.Cut(strings.ToLower(tidy(text)), " (") // `muster explain` prints an age after a time.
 	text = strings.TrimPrefix(strings.Trim(text, "()"), "since ")
 	if age, ok := strings.CutSuffix(text, " ago"); ok {
@@ -50,7 +71,7 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 	}
 	zoned = zone != nil
 	if !zoned {
-		zone = time.UTC
+		zone = defaultZone
 	}
 	for _, layout := range dateLayouts {
 		if t, err := time.ParseInLocation(layout, text, zone); err == nil {
@@ -61,7 +82,10 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 		if clock, err := time.Parse(layout, text); err == nil {
 			year, month, day := now.In(zone).Date()
 			t = time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), zone)
-			if t.After(now) {
+			switch {
+			case isAhead && t.Unix() < now.Unix():
+				t = t.AddDate(0, 0, 1)
+			case !isAhead && t.After(now):
 				t = t.AddDate(0, 0, -1)
 			}
 			return t, zoned, nil

@@ -15,6 +15,7 @@
 //	pyxis.go         the options --container-*
 //	values.go        the values of other options
 //	times.go         time limits
+//	moments.go       points in time, such as now+1hour
 //	hosts.go         lists such as gpu[01-04]
 //	pattern.go       names of files such as %x-%j.out
 //	output_dir.go    the record of where a job with an upload has its output files

@@ -12,7 +12,8 @@ const (
 	GPULabel       = "gpu"
 )
 
-// DefaultPartition is the partition of hosts without PartitionLabel, and of jobs that name none.
+// DefaultPartition is the partition of hosts without PartitionLabel. Unless the cluster has the
+// setting default-partition, it is also that of jobs that name none.
 const DefaultPartition = "all"
 
 // DefaultQOS is the QOS of jobs that name none.
@@ -23,6 +24,14 @@ const maxLabelSets = 64
 
 // labelSet is labels that a host must have together.
 type labelSet = map[string]string
+
+// ApplyDefaultPartition gives a job without --partition the cluster's default, which may be empty.
+func (s *Size) ApplyDefaultPartition(partition string) {
+	if partition != "" && s.given.Value("partition") == "" {
+		setting := Setting{Option: SbatchOptions().Named("partition"), Value: partition, Origin: "the cluster setting default-partition"}
+		s.given = append(slices.Clip(s.given), setting)
+	}
+}
 
 // labelSets turns --partition, the GPU type and --constraint into alternative sets of labels. A
 // host must match one set. Without these options it returns one empty set, which fits any host.

@@ -11,6 +11,7 @@ const (
 	ErrNoJob       Message = "Invalid job id specified"
 	ErrNoSelection Message = "No job identification provided"
 	ErrPending     Message = "Job is pending execution"
+	ErrNotPending  Message = "Job is no longer pending execution"
 	ErrFinished    Message = "Job has already finished"
 	ErrKill        Message = "Kill job error on job id"
 	ErrDenied      Message = "Access/permission denied"

@@ -23,7 +23,6 @@ func sharedOptions() Options {
 			delay-boot= network= switches= contiguous spread-job use-min-nodes s|oversubscribe k|no-kill[=]
 			hint= mem-bind|mem_bind= cpu-freq= gpu-freq= gres-flags= B|extra-node-info= S|core-spec= thread-spec=
 			sockets-per-node= cores-per-socket= threads-per-core= ntasks-per-core= ntasks-per-socket= prefer=`),
-		Refused("H|hold b|begin=", "submit the job when it may run, or use --dependency"),
 		Refused("deadline=", "use --time"),
 		Refused("gpus-per-socket= tres-per-task=", "use --gpus-per-node, --gpus-per-task or --cpus-per-task"),
 		Refused("bb= bbf=", "copy the files in the script"),
@@ -40,7 +39,7 @@ func sharedOptions() Options {
 var SbatchOptions = sync.OnceValue(func() Options {
 	return slices.Concat(sharedOptions(),
 		Works(`wrap= parsable W|wait test-only a|array= d|dependency= kill-on-invalid-dep= requeue no-requeue signal=
-			p|partition= C|constraint= mincpus= m|distribution= comment= wait-all-nodes= ignore-pbs`),
+			H|hold b|begin= p|partition= C|constraint= mincpus= m|distribution= comment= wait-all-nodes= ignore-pbs`),
 		Site("get-user-env[=] batch="),
 		Site("resv-ports[=]").Unabbreviated(),
 		Refused("export-file=", "export the variables, or use --export"),
@@ -61,7 +60,7 @@ var SrunOptions = sync.OnceValue(func() Options {
 		Refused("prolog= epilog= task-prolog= task-epilog=", "run that program in the script, or in a wrapper of the task"),
 		Refused("bcast[=] bcast-exclude= send-libs[=]", "use a shared file system, or '#MUSTER --upload DIR'"),
 		Refused("het-group= pack-group=", "use a job file with roles"),
-		Refused("d|dependency= I|immediate[=] Z|no-allocate", "order the steps in the script"),
+		Refused("H|hold b|begin= d|dependency= I|immediate[=] Z|no-allocate", "order the steps in the script"),
 		Refused("hostfile=", "select the nodes of each step with --nodelist"),
 		Refused("signal=", "give it to sbatch"),
 	)

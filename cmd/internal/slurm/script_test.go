@@ -75,8 +75,8 @@ func TestCheck_DropsNothingInSilence(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "these options are specific to a Slurm site, and have no effect: --account --mail-type; "+
 		"for messages about a batch job, add '#MUSTER --notify URL'", note)
-	_, err = settingsOf(t, "-A lab --begin=now").Check()
-	require.EqualError(t, err, `--begin "now": Muster does not support this option; submit the job when it may run, or use --dependency`)
+	_, err = settingsOf(t, "-A lab --deadline=now").Check()
+	require.EqualError(t, err, `--deadline "now": Muster does not support this option; use --time`)
 }
 
 func TestSettings_ReplacedOnesAreNotChecked(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 // The kinds of dependency that Muster has.
 const (
+	AfterStart = "after"
 	AfterOK    = "afterok"
 	AfterAny   = "afterany"
 	AfterNotOK = "afternotok"
@@ -40,8 +42,10 @@ func ParseDependencies(list string) (all []Dependency, _ error) {
 			kind, jobs = all[len(all)-1].Kind, item
 		case isID(item):
 			kind, jobs = AfterAny, item
-		case kind != AfterOK && kind != AfterAny && kind != AfterNotOK:
-			return nil, errors.New("the supported dependency types are afterok, afterany, afternotok and singleton")
+		case kind == AfterStart && strings.Contains(jobs, "+"):
+			return nil, errors.New("a delay such as after:7+10 is not supported: omit it, or use --begin")
+		case !slices.Contains([]string{AfterStart, AfterOK, AfterAny, AfterNotOK}, kind):
+			return nil, errors.New("the supported dependency types are after, afterok, afterany, afternotok and singleton")
 		}
 		for job := range strings.SplitSeq(jobs, ":") {
 			job = strings.TrimSuffix(job, "_*") // 7_* means the whole array 7

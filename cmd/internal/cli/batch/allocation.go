@@ -54,6 +54,8 @@ type allocation struct {
 	id         uint64
 	// order identifies the run of the first node that the caller holds.
 	order uint64
+	// isHeld means that a hold kept the job back when it was last read.
+	isHeld bool
 	// failures counts the tries to enter the job.
 	failures int
 

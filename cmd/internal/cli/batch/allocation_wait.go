@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"muster/cmd/internal/cli/base"
@@ -33,9 +34,13 @@ func (a *allocation) acquire(ctx context.Context) error {
 	ctx, cancel := a.IfTimeoutGiven(base.ForWait(ctx), a.cmd)
 	defer cancel()
 	hasQueued := false
+	announceHold := sync.OnceFunc(func() { a.infof("Job is in held state, pending scheduler release") })
 	for began := time.Now(); ; pause(ctx, began) {
 		world, err := a.viewWorld(ctx)
 		isQueued := world == nil || world.GetCondition().GetStatus() == musterv1.Status_STATUS_PENDING
+		if isQueued && a.isHeld {
+			announceHold()
+		}
 		switch {
 		case err != nil:
 		case isEnding(world):
@@ -144,7 +149,9 @@ func (a *allocation) viewWorld(ctx context.Context) (*musterv1.WorldView, error)
 			return nil, err
 		}
 	}
-	return viewWithFirstNode(ctx, a.cluster, a.world)
+	world, err := viewWithFirstNode(ctx, a.cluster, a.world)
+	a.isHeld = world.GetDeferral().GetHold() != nil
+	return world, err
 }
 
 func viewWithFirstNode(ctx context.Context, cluster *client.Cluster, world string) (*musterv1.WorldView, error) {
@@ -161,6 +168,7 @@ func viewWithFirstNode(ctx context.Context, cluster *client.Cluster, world strin
 // findWorld sets a.world, if the job has its world by now.
 func (a *allocation) findWorld(ctx context.Context) error {
 	found, err := a.find(ctx)
+	a.isHeld = found.GetJob().GetDeferral().GetHold() != nil
 	switch {
 	case err != nil:
 		return err

@@ -38,7 +38,7 @@ func TestFields_OfSlurmAreAllAccepted(t *testing.T) {
 
 	_, err = queueFields().parseNames("JobID,WCKei")
 	assert.ErrorContains(t, err, `"WCKei"`)
-	_, err = hostFields().parseLetters("%P %q")
+	_, err = hostFields("all").parseLetters("%P %q")
 	assert.ErrorContains(t, err, `"%q"`)
 	_, err = parseAccountFormat(accountColumns("", false), "JobID,AdminComent")
 	assert.ErrorContains(t, err, `"AdminComent"`)

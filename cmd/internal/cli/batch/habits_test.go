@@ -16,7 +16,7 @@ import (
 func TestSacct_NoonIsAtTwelveWhenClocksChange(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	require.NoError(t, err)
-	noon, err := parseMoment("noon", time.Date(2026, 3, 29, 18, 0, 0, 0, berlin), thisYear)
+	noon, err := slurm.ParseMoment("noon", time.Date(2026, 3, 29, 18, 0, 0, 0, berlin), slurm.ThisYear)
 	require.NoError(t, err)
 	assert.Equal(t, 12, noon.Hour())
 }

@@ -11,14 +11,23 @@ import (
 )
 
 // arrayRows collects the rows of an array. An element whose world has had hosts gets a
-// row of its own. The others share one row for each outcome, and cost only their index.
+// row of its own. The others share a row with all that are alike, and cost only their index.
 type arrayRows struct {
 	whole  *jobRow // the array, with its spec
 	worlds map[uint32]*musterv1.WorldView
 	rows   []*jobRow
-	shared map[outcome]*jobRow
+	shared map[likeness]*jobRow
 
 	lastIndex uint32
+}
+
+// A likeness has all in which elements that have not run can differ. Only an element with a world can
+// have another hold, begin time or time limit than its array.
+type likeness struct {
+	outcome
+	hold        musterv1.Hold_Kind // unspecified if it is not held
+	beginUnixMs int64
+	limit       time.Duration
 }
 
 // readArray returns the rows of the elements that ids select, or of all elements if ids is nil.
@@ -35,6 +44,7 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	if err != nil {
 		return nil, err
 	}
+	whole.deferral = views.Jobs[0].Deferral // the summary may have that of a task
 	a := newArrayRows(whole, views.Jobs[0].Spec, worlds)
 	whole.limit = readLimitOfNewTasks(ctx, cluster, whole)
 	selection := newIndexSelection(ids)
@@ -48,7 +58,7 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 		return nil, err
 	}
 	if ids[0].ranges != nil {
-		a.hideLimit()
+		a.markSelected()
 	}
 	return a.rows, nil
 }
@@ -78,13 +88,10 @@ func readLimitOfNewTasks(ctx context.Context, cluster *client.Cluster, array *jo
 	return 0
 }
 
-// readTaskWorlds returns at least the worlds of the selected elements that get rows of their own.
+// readTaskWorlds returns at least the worlds of the selected elements.
 func readTaskWorlds(ctx context.Context, cluster *client.Cluster, job *musterv1.JobSummary, ids []jobID) ([]*musterv1.WorldView, error) {
 	onlyWaits := job.Status == musterv1.Status_STATUS_PENDING && job.StartedUnixMs == 0 && job.Restarts == 0
-	if onlyWaits {
-		return nil, nil
-	}
-	req := &musterv1.ViewRequest{Job: job.Job, IncludeEnded: true}
+	req := &musterv1.ViewRequest{Job: job.Job, IncludeEnded: !onlyWaits, OmitProcs: onlyWaits}
 	for _, id := range ids {
 		index, isElement := id.element()
 		if !isElement || len(ids) > maxNamedElements {
@@ -152,7 +159,7 @@ func boundsOf(ids []jobID) (first, last uint32) {
 }
 
 func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.WorldView) *arrayRows {
-	a := &arrayRows{whole: whole, worlds: map[uint32]*musterv1.WorldView{}, shared: map[outcome]*jobRow{}}
+	a := &arrayRows{whole: whole, worlds: map[uint32]*musterv1.WorldView{}, shared: map[likeness]*jobRow{}}
 	whole.jobSpec = spec
 	whole.spec = spec.Roles[0].World
 	whole.atOnce = spec.Array.GetAtOnce()
@@ -173,6 +180,7 @@ func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.Worl
 // so a task's status may be newer than its world's. An ended world is used only if the task has the
 // same status, since the task may run again.
 func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
+	deferral, limit := a.whole.deferral, a.whole.limit
 	if w := a.worlds[task.Index]; w != nil {
 		r := a.newRow()
 		r.rawID = w.Generation
@@ -185,15 +193,23 @@ func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 			a.rows = append(a.rows, r)
 			return
 		}
+		if !r.state.hasEnded() {
+			deferral, limit = r.deferral, r.limit
+		}
 	}
 	o := outcomeOfTask(task)
 	if o.status == musterv1.Status_STATUS_LIVE { // no started world was seen for it
 		o.status = musterv1.Status_STATUS_PENDING
 	}
-	shared := a.shared[o]
+	if o.status != musterv1.Status_STATUS_PENDING {
+		deferral = nil
+	}
+	like := likeness{o, deferral.GetHold().GetKind(), deferral.GetBeginUnixMs(), limit}
+	shared := a.shared[like]
 	if shared == nil {
-		shared = a.newSharedRow(o)
-		a.shared[o] = shared
+		shared = a.newSharedRow(o, deferral)
+		shared.limit = limit
+		a.shared[like] = shared
 		a.rows = append(a.rows, shared)
 	}
 	shared.indexes = append(shared.indexes, task.Index)
@@ -210,21 +226,26 @@ func (a *arrayRows) newRow() *jobRow {
 	return r
 }
 
-func (a *arrayRows) newSharedRow(o outcome) *jobRow {
+func (a *arrayRows) newSharedRow(o outcome, deferral *musterv1.Deferral) *jobRow {
 	job := a.whole.job
 	r := a.newRow()
+	r.deferral = deferral
 	r.setOutcome(o)
 	switch {
 	case r.state.hasEnded():
 		r.end = timeOfMs(job.EndedUnixMs) // the cluster keeps no time for these
 	case r.atOnce > 0 && job.Parts.GetRunning() >= r.atOnce:
-		r.reason = "JobArrayTaskLimit"
+		r.reason = cmp.Or(r.deferralReason(), reasonArrayLimit)
 	}
 	return r
 }
 
-// hideLimit omits the %2 of an id such as 7_[0-9%2], as Slurm does if elements were selected.
-func (a *arrayRows) hideLimit() {
+// markSelected notes that ids have named the elements. Like Slurm, it then omits the %2 of an id such
+// as 7_[0-9%2].
+func (a *arrayRows) markSelected() {
+	for _, r := range a.rows {
+		r.isSelected = true
+	}
 	for _, r := range a.shared {
 		r.atOnce = 0
 	}

@@ -125,7 +125,7 @@ func (r *jobRow) setRoles(view *musterv1.JobView) {
 func readDependencies(ctx context.Context, cluster *client.Cluster, rows []*jobRow) error {
 	return concurrently(len(rows), func(i int) error {
 		r := rows[i]
-		if !r.awaitsDependency() {
+		if !r.mayAwaitDependency() {
 			return nil
 		}
 		var all []string
@@ -134,7 +134,7 @@ func readDependencies(ctx context.Context, cluster *client.Cluster, rows []*jobR
 			if err != nil && !lookup.IsNotFound(err) {
 				return err
 			}
-			if _, hasEnded := client.FoundOutcome(found); !hasEnded {
+			if !isFulfilled(d, found) {
 				all = append(all, describeDependency(d, found))
 			}
 		}
@@ -146,11 +146,23 @@ func readDependencies(ctx context.Context, cluster *client.Cluster, rows []*jobR
 	})
 }
 
+// isFulfilled reports whether a living job has stopped waiting for a dependency. found may be nil.
+func isFulfilled(d *musterv1.Dependency, found *musterv1.FindJobResponse) bool {
+	_, hasEnded := client.FoundOutcome(found)
+	hasStarted := found.GetJob().GetStartedUnixMs() != 0 && found.Job.Parts.GetWaiting() == 0
+	if found.GetPart() != nil {
+		hasStarted = found.Part.Status != musterv1.Status_STATUS_PENDING
+	}
+	return hasEnded || (d.OnStart && hasStarted)
+}
+
 // describeDependency returns a text such as "afterok:7(unfulfilled)". If the caller cannot see the
 // job, the text has its name instead of its id.
 func describeDependency(d *musterv1.Dependency, found *musterv1.FindJobResponse) string {
 	kind, id := "afterok", d.Name
 	switch {
+	case d.OnStart:
+		kind = "after"
 	case d.AnyEnd:
 		kind = "afterany"
 	case d.OnlyFailure:

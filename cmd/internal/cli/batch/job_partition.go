@@ -13,7 +13,8 @@ import (
 	"muster/transport/client"
 )
 
-// A job that names no partition runs anywhere. It is listed under partitions that sinfo has:
+// A job that names no partition runs anywhere, unless sbatch has given it the cluster's default
+// partition. It is listed under partitions that sinfo has:
 //
 //	the job                                  is listed under
 //	has hosts                                their partitions, by their labels of today

@@ -36,6 +36,7 @@ type jobQuery struct {
 	details      bool // all rows need their details
 	dependencies bool // rows need the ids of the jobs that they wait for
 	withPool     bool // also the jobs of other teams; see job_redacted.go
+	forecasts    bool // waiting rows need their late start
 	wholeArrays  bool // an array is one row, unless an id names elements
 
 	showsPartitions bool    // rows need the partitions of their hosts
@@ -85,6 +86,7 @@ func (k *call) checkQuery() error {
 func (q *jobQuery) provide(traits fieldTraits) {
 	q.details = q.details || traits&isDetail != 0
 	q.dependencies = q.dependencies || traits&isDependency != 0
+	q.forecasts = q.forecasts || traits&isForecast != 0
 	q.showsPartitions = q.showsPartitions || traits&isPartition != 0
 }
 
@@ -246,6 +248,9 @@ func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs [
 	}
 	if err == nil && q.dependencies {
 		err = readDependencies(ctx, cluster, rows)
+	}
+	if err == nil && q.forecasts {
+		q.readLateStarts(ctx, cluster, rows)
 	}
 	return rows, err
 }

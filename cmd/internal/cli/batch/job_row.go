@@ -29,6 +29,8 @@ type jobRow struct {
 
 	// hasArrayID means that sacct shows the number of the array as the raw id of this element.
 	hasArrayID bool
+	// isSelected means that an id has named these elements, and not their whole array.
+	isSelected bool
 
 	state        jobState
 	reason       string
@@ -37,6 +39,9 @@ type jobRow struct {
 	peakMemory   uint64 // in bytes
 	isStep       bool   // the row stands for the step "batch" of its job
 	share        int    // for that step, the job's node count, which divides its resources; else 0
+
+	deferral  *musterv1.Deferral // the hold and the begin time; see job_waiting.go
+	lateStart time.Time          // of a waiting row, if the query has asked for it and it is known
 
 	now, start, end time.Time // start and end are zero until they have happened
 	elapsed, limit  time.Duration
@@ -153,7 +158,7 @@ func unixSeconds(t time.Time) int64 { return max(t.Unix(), 0) }
 // rowOfSummary describes a whole job without details.
 func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 	r := &jobRow{
-		job: job, record: recordOf(job), bill: job.Bill,
+		job: job, record: recordOf(job), bill: job.Bill, deferral: job.Deferral,
 		rawID: job.Generation, restarts: job.Restarts, peakMemory: job.PeakMemoryBytes,
 		now: now, start: timeOfMs(job.StartedUnixMs), end: timeOfMs(job.EndedUnixMs),
 		elapsed: time.Duration(job.RanNs), limit: time.Duration(job.TimeLimitNs),
@@ -233,6 +238,7 @@ func (r *jobRow) runOf(w *musterv1.WorldView) *musterv1.LatestRun {
 func (r *jobRow) setWorld(w *musterv1.WorldView) {
 	r.spec = w.Spec
 	r.worlds = []*musterv1.WorldView{w}
+	r.deferral = w.Deferral
 	// The world was read later than the summary, but a job of one replica may have had other worlds.
 	if r.job.Kind != musterv1.JobSummary_KIND_ROLES || len(r.bill.GetRoles()) == 0 {
 		r.bill = w.Bill

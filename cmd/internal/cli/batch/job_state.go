@@ -146,7 +146,7 @@ func (r *jobRow) setOutcome(o outcome) {
 	r.reason, r.code, r.signal = reasonNone, 0, 0
 	switch o.status {
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_LIVE, musterv1.Status_STATUS_UNHEALTHY:
-		r.state, r.reason = stateRunning, cmp.Or(troubleReason(o.trouble), reasonNone)
+		r.state, r.reason = stateRunning, cmp.Or(troubleReason(o.trouble), r.holdReason(), reasonNone)
 	case musterv1.Status_STATUS_STOPPING:
 		r.state = stateCompleting
 	case musterv1.Status_STATUS_COMPLETED:
@@ -156,7 +156,7 @@ func (r *jobRow) setOutcome(o outcome) {
 	case musterv1.Status_STATUS_FAILED:
 		r.setFailure(o.failure, o.code)
 	default:
-		r.state, r.reason = statePending, whyPending(o, r.job)
+		r.state, r.reason = statePending, cmp.Or(r.deferralReason(), whyPending(o, r.job))
 		r.start = time.Time{}
 		r.elapsed = 0
 		r.nodeList = ""
@@ -169,6 +169,8 @@ const (
 	reasonNone       = "None"
 	reasonDependency = "Dependency"
 	reasonNoNodes    = "ReqNodeNotAvail"
+	reasonBeginTime  = "BeginTime"
+	reasonArrayLimit = "JobArrayTaskLimit"
 )
 
 // reasonDescription returns Slurm's longer form of the reason of a job; "" if there is none.
@@ -186,9 +188,10 @@ func obstacleOf(job *musterv1.JobSummary) musterv1.JobSummary_Obstacle {
 	return cmp.Or(job.Obstacle, guessObstacle(job.Reason))
 }
 
-// awaitsDependency also holds for a row whose reason is that it could not start afterwards.
-func (r *jobRow) awaitsDependency() bool {
-	return r.state == statePending && obstacleOf(r.job) == musterv1.JobSummary_OBSTACLE_DEPENDENCY
+// mayAwaitDependency also holds for a row with a stronger reason: a hold, or that it could not start
+// afterwards.
+func (r *jobRow) mayAwaitDependency() bool {
+	return r.state == statePending && (r.isHeld() || obstacleOf(r.job) == musterv1.JobSummary_OBSTACLE_DEPENDENCY)
 }
 
 func whyPending(o outcome, job *musterv1.JobSummary) string {
@@ -197,13 +200,15 @@ func whyPending(o outcome, job *musterv1.JobSummary) string {
 	case o.trouble == musterv1.Trouble_KIND_CRASH_LOOP:
 		return troubleReason(o.trouble)
 	case o.status == musterv1.Status_STATUS_RESTARTING:
-		return "BeginTime"
+		return reasonBeginTime
 	case shortage != "":
 		return shortage
 	case job.Trouble.GetKind() == musterv1.Trouble_KIND_CANNOT_START:
 		return troubleReason(job.Trouble.Kind)
 	case obstacle == musterv1.JobSummary_OBSTACLE_DEPENDENCY:
 		return reasonDependency
+	case obstacle == musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT:
+		return reasonArrayLimit
 	case obstacle == musterv1.JobSummary_OBSTACLE_TURN:
 		return "Priority"
 	}

@@ -38,5 +38,5 @@ func TestReason_NamesWhatAWaitingJobLacks(t *testing.T) {
 	job.Shortage, job.Obstacle = 0, musterv1.JobSummary_OBSTACLE_DEPENDENCY
 	job.Trouble = &musterv1.Trouble{Kind: musterv1.Trouble_KIND_CANNOT_START}
 	assert.Equal(t, "BadConstraints", rowOfRoot(job).reason)
-	assert.True(t, rowOfRoot(job).awaitsDependency())
+	assert.True(t, rowOfRoot(job).mayAwaitDependency())
 }

@@ -43,6 +43,8 @@ const (
 	isDependency
 	// isPartition marks a value that needs readPartitions.
 	isPartition
+	// isForecast marks a value that needs readLateStarts.
+	isForecast
 	// isUncut marks a value that may exceed its width.
 	isUncut
 	// isSum marks a value of sinfo that sums up a group of nodes, so nodes are not grouped by it.

@@ -277,7 +277,7 @@ func FuzzQueryParsers(f *testing.F) {
 		if chosen, err := parseAccountFormat(columns, text); err == nil {
 			require.NoError(t, (&accountReport{columns: chosen, titles: true, showsJobs: true, showsSteps: true}).print(io.Discard, rows))
 		}
-		_, _ = parseMoment(text, recordedAt, latestYear)
+		_, _ = slurm.ParseMoment(text, recordedAt, slurm.LatestYear)
 		ids, _ := parseJobIDs([]string{text})
 		selection := newIndexSelection(ids)
 		for index := range uint32(50) {

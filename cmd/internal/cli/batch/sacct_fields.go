@@ -50,7 +50,7 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("DerivedExitCode", 15, plain, ofJob(fixed[*jobRow]("0:0"))),
 		accounted("Elapsed", 10, plain, func(r *jobRow) string { return formatClock(r.elapsed) }),
 		accounted("ElapsedRaw", 10, plain, func(r *jobRow) string { return formatSeconds(r.elapsed) }),
-		accounted("Eligible", 19, plain, submitted),
+		accounted("Eligible", 19, plain, func(r *jobRow) string { return formatStamp(r.eligible(), "Unknown") }),
 		accounted("End", 19, plain, func(r *jobRow) string { return formatStamp(r.end, "Unknown") }),
 		// Slurm's sacct, unlike its scontrol, shows the code 137 as 9.
 		accounted("ExitCode", 8, plain, func(r *jobRow) string { return fmt.Sprintf("%d:%d", r.code%signalCodeBase, r.signal) }),

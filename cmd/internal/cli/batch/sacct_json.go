@@ -35,7 +35,7 @@ func (p *accountReport) describe(r *jobRow) object {
 		"steps":       steps,
 		"time": object{
 			"submission": unixSeconds(r.submitted()),
-			"eligible":   unixSeconds(r.submitted()),
+			"eligible":   unixSeconds(r.eligible()),
 			"start":      unixSeconds(r.start),
 			"end":        unixSeconds(r.end),
 			"planned":    numberOf(int(r.waited().Seconds())),

@@ -46,14 +46,14 @@ func TestParseMoment_ReadsTheFormsOfSlurm(t *testing.T) {
 		"2026-12-24 00:00:00": {"12/24", "1224"},
 	} {
 		for _, text := range texts {
-			got, err := parseMoment(text, now, latestYear)
+			got, err := slurm.ParseMoment(text, now, slurm.LatestYear)
 			if assert.NoError(t, err, text) {
 				assert.Equal(t, want, got.Format(time.DateTime), text)
 			}
 		}
 	}
 	for _, text := range []string{"", "-", "T", "25:00", "13:00pm", "02/29", "2027-02-30", "2027-02-03T", "10:00 11:00", "uts", "uts-1", "now-1eon"} {
-		_, err := parseMoment(text, now, latestYear)
-		assert.ErrorIs(t, err, errMoment, text)
+		_, err := slurm.ParseMoment(text, now, slurm.LatestYear)
+		assert.ErrorIs(t, err, slurm.ErrTime, text)
 	}
 }

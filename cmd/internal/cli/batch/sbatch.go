@@ -31,6 +31,8 @@ To use the flags of 'muster submit', add lines such as '#MUSTER --max-restarts 5
 lines, they must start in the first column and come before the first command. With
 --container-image, the script and its steps run in that image, as under Pyxis.
 
+With --test-only, the command prints when the job would start if every job used its whole time limit.
+
 The job is requeued after a lost host or a preemption, unless you specify --no-requeue. Other Muster
 commands, such as 'muster logs' and 'muster explain', also accept the job number.`,
 		Example: `  muster sbatch --wait --output hello.out hello.sbatch

@@ -3,6 +3,7 @@ package batch
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"muster/cmd/internal/cli/lookup"
@@ -25,6 +26,7 @@ func (s *submission) findDependencies(
 ) (words []string, generations map[string]uint64, _ error) {
 	flags := map[string]string{slurm.AfterOK: "--after", slurm.AfterAny: "--after-any", slurm.AfterNotOK: "--after-failure"}
 	generations = map[string]uint64{}
+	awaitsEnd := map[string]bool{}
 	for _, d := range s.dependencies {
 		if d.Kind == slurm.Singleton {
 			words = append(words, "--after-namesakes")
@@ -39,9 +41,17 @@ func (s *submission) findDependencies(
 		case other != 0 && other != generation:
 			return nil, nil, fmt.Errorf("--dependency: %d and %d are two runs of job %s: "+
 				"specify only one of them", other, generation, name)
+		case d.Kind == slurm.AfterStart:
+			generations[name] = generation
 		default:
 			generations[name] = generation
+			awaitsEnd[name] = true
 			words = append(words, flags[d.Kind], name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(generations)) {
+		if !awaitsEnd[name] { // A job may be named only once, and its end implies its start.
+			words = append(words, "--after-start", name)
 		}
 	}
 	return words, generations, nil
@@ -62,13 +72,14 @@ func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Depend
 	index, isElement := id.element()
 	isForgotten := found.jobs[id.number] == nil && id.number <= found.lastNumber
 	isInDoubt := isElement && job.GetOnlyHistory() && !haveEndedAlike(job.Parts)
-	if isForgotten && id.ranges == nil && d.Kind != slurm.AfterAny {
+	needsOutcome := d.Kind == slurm.AfterOK || d.Kind == slurm.AfterNotOK
+	if isForgotten && id.ranges == nil && needsOutcome {
 		isInDoubt, err = mayBeTaskAgainst(ctx, cluster, id.number, d.Kind)
 	}
 	switch {
 	case err != nil:
 		return "", 0, err
-	case isInDoubt && d.Kind != slurm.AfterAny:
+	case isInDoubt && needsOutcome:
 		return "", 0, fmt.Errorf("the outcome of %.80s is no longer kept, or you do not have permission to see it: "+
 			"specify its array, or omit it", d.Job)
 	case job == nil:

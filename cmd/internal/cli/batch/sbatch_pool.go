@@ -40,6 +40,9 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 		return slurm.Placement{}, err
 	}
 	s.rules = status.GetState().GetMachineVersion()
+	if labelValue(spec.On, slurm.PartitionLabel) == "" { // '#MUSTER --on' may name a partition too
+		s.size.ApplyDefaultPartition(status.GetState().GetSettings().GetDefaultPartition())
+	}
 	var limits *musterv1.TeamLimits
 	if spec.TimeLimitNs == 0 && slices.ContainsFunc(hosts.Hosts, hasBackfill) {
 		if limits, err = submit.TeamLimits(ctx, cluster, caller.GetGrant().GetTeam()); err != nil {

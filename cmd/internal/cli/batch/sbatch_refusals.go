@@ -25,6 +25,7 @@ var sourcesOfField = map[string]struct{ options, flag string }{
 	"resources":                {options: "ntasks ntasks-per-node cpus-per-task cpus-per-gpu mincpus mem mem-per-cpu mem-per-gpu"},
 	"resources.gpus":           {options: "gres gpus gpus-per-node gpus-per-task ntasks-per-gpu"},
 	"time_limit_ns":            {options: "time"},
+	"deferral.begin_unix_ms":   {options: "begin"},
 	"warn":                     {options: "signal"},
 	"array":                    {options: "array"},
 	"array.ranges":             {options: "array"},
@@ -35,16 +36,22 @@ var sourcesOfField = map[string]struct{ options, flag string }{
 	"exec.image.mounts.target": {"container-mounts", "mount"},
 }
 
+// newerOptions has the options that fill a field which older clusters refuse.
+var newerOptions = map[string]string{"deferral": "--hold or --begin", "after.on_start": "--dependency after"}
+
 // inTypedTerms rewords the refusal of an invalid request. Of others, it rewords the advice.
 func (s *submission) inTypedTerms(err error) error {
 	refusal := client.RefusalOf(err)
 	if refusal.GetReason() == musterv1.Reason_REASON_CONTRADICTS {
 		return s.withFlagOrigin(errors.New(batchAdvice(err.Error())))
 	}
+	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.GetField(), "")
+	if refusal.GetReason() == musterv1.Reason_REASON_UNSUPPORTED && newerOptions[field] != "" {
+		return fmt.Errorf("cannot use %s: %w", newerOptions[field], err)
+	}
 	if refusal.GetReason() != musterv1.Reason_REASON_INVALID {
 		return s.withFlagOrigin(err)
 	}
-	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.Field, "")
 	why := batchAdvice(specflags.RefusalText(refusal))
 	sources := sourcesOfField[field]
 	var typed []string

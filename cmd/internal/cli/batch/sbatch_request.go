@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -46,6 +47,12 @@ func (s *submission) ownFlags(words []string) []string {
 	}
 	if s.limit != 0 {
 		own = append(own, "--time", s.limit.String())
+	}
+	if s.given.Has("hold") && !s.given.Has("test-only") { // a test asks for the start after a release
+		own = append(own, "--hold")
+	}
+	if s.begin.After(time.Now()) {
+		own = append(own, "--begin", s.begin.Format(time.RFC3339))
 	}
 	if s.array != nil {
 		own = append(own, "--array=0") // request sets the real indexes

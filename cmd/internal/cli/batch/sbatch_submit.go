@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/cli/specflags"
-	"muster/cmd/internal/cli/submit"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -21,7 +20,7 @@ import (
 // for a batch script.
 const notInMusterLines = `procs shape open procs-per-host distinct-hosts gpus devices cpus memory time warn cwd export array
 	name replace file wait dry-run store-script log-file error-file hosts avoid-hosts whole-hosts requeue
-	signal-to no-torchrun standby mpi mpirun jax ready master-port address`
+	signal-to no-torchrun standby mpi mpirun jax ready master-port address hold begin`
 
 // submit creates the job, unless --test-only is given.
 func (s *submission) submit(k *call, cluster *client.Cluster) (name string, generation uint64, _ error) {
@@ -53,19 +52,19 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	}
 	s.noteVisibleLabels(ctx, cluster, r)
 	r.bindDependencies(generations)
-	if s.given.Has("test-only") {
-		if _, err := r.Finish(k.cmd.Context(), k.Globals, k.cmd, cluster, submit.TestOnly); err != nil {
-			return "", 0, err
+	send := func() error {
+		if s.given.Has("test-only") {
+			return s.noteStart(ctx, k, cluster, r, placement)
 		}
-		s.notef("the job is valid, and would run %d tasks on %d nodes", s.batch.Tasks, placement.Nodes)
-		return "", 0, nil
+		name, generation, err = r.send(k, cluster)
+		return err
 	}
-	name, generation, err = r.send(k, cluster)
+	err = send()
 	// Slurm ignores --signal for a job without a time limit. Only the cluster knows whether the team
 	// has a default limit, so the request is repeated without the signal if that is refused.
 	if s.limit == 0 && strings.Contains(client.RefusalOf(err).GetField(), "warn") {
 		r.spec.Warn = nil
-		name, generation, err = r.send(k, cluster)
+		err = send()
 	}
 	return name, generation, s.inTypedTerms(err)
 }

@@ -39,6 +39,7 @@ type submission struct {
 	// dir is the working directory.
 	dir          string
 	limit        time.Duration
+	begin        time.Time // zero without --begin
 	warn         *musterv1.TimeWarning
 	array        *musterv1.Array
 	dependencies []slurm.Dependency
@@ -64,7 +65,7 @@ func translate(name string, script slurm.Script, given slurm.Settings, args []st
 	}
 	s.notes = slices.Concat(script.Notes, s.size.HostNotes())
 	// readFiles follows readArray, since an array has another default for its output.
-	readers := []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readOthers, s.readEnvironment}
+	readers := []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readBegin, s.readOthers, s.readEnvironment}
 	for _, read := range readers {
 		if err := read(); err != nil {
 			return nil, err

@@ -153,8 +153,8 @@ Priority=$priority Nice=$nice Account=$account QOS=$qos
 JobState=$state Reason=$reason Dependency=$dependency
 Requeue=$requeue Restarts=$restartcnt BatchFlag=$batchflag Reboot=0 ExitCode=$exit
 RunTime=$runtime TimeLimit=$limit TimeMin=N/A
-SubmitTime=$submittime EligibleTime=$submittime
-AccrueTime=$submittime
+SubmitTime=$submittime EligibleTime=$eligible
+AccrueTime=$eligible
 StartTime=$start EndTime=$end Deadline=N/A
 SuspendTime=None SecsPreSuspend=0 LastSchedEval=$submittime Scheduler=Main
 Partition=$partition AllocNode:Sid=$submithost:0
@@ -236,6 +236,7 @@ func (k *call) showJobs(idLists []string) error {
 	}
 	q := &jobQuery{ids: ids, endedWithin: minJobAge, details: true, dependencies: true, showsPartitions: true}
 	q.withPool = true
+	q.forecasts = true
 	var rows []*jobRow
 	err = k.connectForJobs(ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
 		rows, err = q.read(ctx, cluster)
@@ -268,7 +269,8 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 	values := map[string]string{
 		"exit":    fmt.Sprintf("%d:%d", r.code, r.signal),
 		"runtime": formatClock(r.elapsed), "limit": limitAs(formatClock)(r),
-		"start": formatStamp(r.expectedStart(), "Unknown"), "end": formatStamp(r.expectedEnd(), "Unknown"),
+		"eligible": formatStamp(r.eligible(), "Unknown"),
+		"start":    formatStamp(r.expectedStart(), "Unknown"), "end": formatStamp(r.expectedEnd(), "Unknown"),
 		"wanted": cmp.Or(slurm.FoldHosts(r.spec.GetHosts()), null), "avoided": cmp.Or(slurm.FoldHosts(r.spec.GetAvoidHosts()), null),
 		"host": r.batchHost(), "submithost": cmp.Or(r.batch().SubmitHost, null),
 		"gpus": r.gresPerNode(), "remark": r.comment(),
@@ -302,7 +304,7 @@ func (k *call) showPartitions(names []string) error {
 
 // showHostGroups groups the hosts by nameOf, and prints a record for each named group, or for all.
 func (k *call) showHostGroups(kind, record string, names []string, nameOf func(hostGroup) string) error {
-	hosts, err := k.readHosts()
+	hosts, defaultPartition, err := k.readHosts()
 	if err != nil {
 		return err
 	}
@@ -316,14 +318,14 @@ func (k *call) showHostGroups(kind, record string, names []string, nameOf func(h
 		names = all
 	}
 	out := k.cmd.OutOrStdout()
-	fields := hostFields()
+	fields := hostFields(defaultPartition)
 	for _, name := range names {
 		g := groups[name]
 		if g == nil {
 			fmt.Fprintf(out, "%s %s not found\n", kind, render.OneLine(name))
 			return base.SilentExit(base.ExitFailed)
 		}
-		if _, err := io.WriteString(out, fillRecord(record, fields, g, g.recordValues(), k.given.Has("oneliner"))); err != nil {
+		if _, err := io.WriteString(out, fillRecord(record, fields, g, g.recordValues(defaultPartition), k.given.Has("oneliner"))); err != nil {
 			return err
 		}
 	}
@@ -331,7 +333,7 @@ func (k *call) showHostGroups(kind, record string, names []string, nameOf func(h
 }
 
 // recordValues returns the values of nodeRecord and partitionRecord that sinfo lacks.
-func (g hostGroup) recordValues() map[string]string {
+func (g hostGroup) recordValues(defaultPartition string) map[string]string {
 	values := map[string]string{
 		"flags": hostStateNames[g.state()].flags, "usedcpus": fmt.Sprint(g.usedCPUs()), "total": fmt.Sprint(g.countCPUs().total()),
 		"gpus": fmt.Sprint(len(g[0].Spec.GetDevices())), "usedgpus": fmt.Sprint(len(g[0].UsedDevices)),
@@ -340,7 +342,7 @@ func (g hostGroup) recordValues() map[string]string {
 	if !g.state().isOpen() {
 		values["closed"] = g.reason()
 	}
-	if g.partition() == slurm.DefaultPartition {
+	if g.partition() == defaultPartition {
 		values["default"] = "YES"
 	}
 	return values

@@ -23,8 +23,8 @@ func newSinfo(c *base.Globals) *cobra.Command {
 		Use:   "sinfo [OPTION…]",
 		Short: "List hosts as Slurm's sinfo does",
 		Long: `List hosts by partition and state, with the same options and output as Slurm's sinfo. A host's
-partition is the value of its "partition" label. Hosts without that label are in the default partition,
-"all".
+partition is the value of its "partition" label. Hosts without that label are in the partition "all".
+A * marks the default partition, which is "all" unless the cluster has the setting default-partition.
 
 Filter hosts with -p, -n, -t, -d, -r and -R. Format the output with -N, -l, -s, -h, -S, -o and -O.
 --helpformat lists the fields for -o, and --helpFormat lists the fields for -O.`,
@@ -55,24 +55,29 @@ func runSinfo(k *call) error {
 		return err
 	}
 	if k.asksForFields() {
-		return hostFields().printHelp(k)
+		return hostFields(slurm.DefaultPartition).printHelp(k)
 	}
-	hosts, err := k.readHosts()
+	hosts, defaultPartition, err := k.readHosts()
 	if err != nil {
 		return err
 	}
-	return printHosts(k, k.cmd.OutOrStdout(), hosts)
+	return printHosts(k, k.cmd.OutOrStdout(), hosts, defaultPartition)
 }
 
-// readHosts returns all hosts, with gpu9 before gpu10.
-func (k *call) readHosts() (hosts hostGroup, _ error) {
+// readHosts returns all hosts, with gpu9 before gpu10, and the partition of jobs that name none.
+func (k *call) readHosts() (hosts hostGroup, defaultPartition string, _ error) {
 	err := k.Cluster(k.cmd, func(ctx context.Context, cluster *client.Cluster) error {
 		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{})
-		hosts = answer.GetHosts()
+		if err != nil {
+			return err
+		}
+		hosts = answer.Hosts
+		status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+		defaultPartition = cmp.Or(status.GetState().GetSettings().GetDefaultPartition(), slurm.DefaultPartition)
 		return err
 	})
 	slices.SortFunc(hosts, func(a, b *musterv1.HostView) int { return compareHostNames(a.Name, b.Name) })
-	return hosts, err
+	return hosts, defaultPartition, err
 }
 
 // compareHostNames orders names by their stem, and then by their final number.
@@ -82,8 +87,8 @@ func compareHostNames(a, b string) int {
 }
 
 // printHosts prints a line for each group of selected hosts that are alike in all columns.
-func printHosts(k *call, out io.Writer, hosts hostGroup) error {
-	fields := hostFields()
+func printHosts(k *call, out io.Writer, hosts hostGroup, defaultPartition string) error {
+	fields := hostFields(defaultPartition)
 	format, order := standardHostFormat(k.given, hosts)
 	l, err := fields.parseLayout(k, format)
 	if err != nil {

@@ -74,9 +74,9 @@ func (g hostGroup) partition() string {
 	return cmp.Or(labelValue(g[0].Labels, slurm.PartitionLabel), slurm.DefaultPartition)
 }
 
-func (g hostGroup) markedPartition() string {
-	if g.partition() == slurm.DefaultPartition {
-		return slurm.DefaultPartition + "*"
+func (g hostGroup) markedPartition(defaultPartition string) string {
+	if g.partition() == defaultPartition {
+		return defaultPartition + "*"
 	}
 	return g.partition()
 }
@@ -194,13 +194,13 @@ func (g hostGroup) countCPUs() (t tally) {
 }
 
 // hostFields returns the fields of sinfo, which scontrol shows of nodes and partitions too.
-func hostFields() fieldTable[hostGroup] {
+func hostFields(defaultPartition string) fieldTable[hostGroup] {
 	byState := func(g hostGroup) int64 { return int64(g.state()) }
 	nodeList := textual("N", "nodelist", "NODELIST", isSum, hostGroup.nodeList)
 	nodeList.order = func(a, b hostGroup) int { return compareHostNames(a[0].Name, b[0].Name) }
 	features := func(g hostGroup) string { return featuresOf(g[0].Labels) }
 	return fieldTable[hostGroup]{
-		textual("P", "partition", "PARTITION", isFreeText, hostGroup.markedPartition),
+		textual("P", "partition", "PARTITION", isFreeText, func(g hostGroup) string { return g.markedPartition(defaultPartition) }),
 		textual("R", "partitionname", "PARTITION", isFreeText, hostGroup.partition),
 		textual("a", "available", "AVAIL", plain, fixed[hostGroup]("up")),
 		textual("l", "time", "TIMELIMIT", plain, fixed[hostGroup]("infinite")),

@@ -24,7 +24,7 @@ func recordedHosts() (hosts hostGroup) {
 
 func sinfoText(t *testing.T, hosts hostGroup, words ...string) string {
 	var out bytes.Buffer
-	require.NoError(t, printHosts(parsedCall(t, sinfoOptions, words...), &out, hosts))
+	require.NoError(t, printHosts(parsedCall(t, sinfoOptions, words...), &out, hosts, "all"))
 	return out.String()
 }
 
@@ -54,6 +54,6 @@ func TestSinfo_ShowsPartitionsAndTrouble(t *testing.T) {
 	hosts[2].Labels = []*musterv1.Label{{Key: slurm.PartitionLabel, Value: "gpu"}}
 	assert.Equal(t, "all* down* v2\nall* drng v1\nall* idle v4\ngpu idle v3\n", sinfoText(t, hosts, "-ho", "%P %t %N"))
 	assert.Equal(t, "silent v2\nnew disk v1\n", sinfoText(t, hosts, "-Rho", "%E %N"))
-	assert.Contains(t, fillRecord(nodeRecord, hostFields(), hosts[:1], hosts[:1].recordValues(), false), "   Reason=new disk\n")
-	assert.Contains(t, fillRecord(partitionRecord, hostFields(), hosts, hosts.recordValues(), true), " TotalCPUs=64 TotalNodes=4 ")
+	assert.Contains(t, fillRecord(nodeRecord, hostFields("all"), hosts[:1], hosts[:1].recordValues("all"), false), "   Reason=new disk\n")
+	assert.Contains(t, fillRecord(partitionRecord, hostFields("all"), hosts, hosts.recordValues("all"), true), " TotalCPUs=64 TotalNodes=4 ")
 }

@@ -27,7 +27,9 @@ minutes.
 
 Filter jobs with -j, -u, --me, -n, -t, -p, -A, -q and -w. Format the output with -h, -l, -r, -S, -o, -O
 and --start. --helpformat lists the fields for -o, and --helpFormat lists the fields for -O. --json uses
-the format of Slurm 24.11.`,
+the format of Slurm 24.11.
+
+The start time of a pending job is a forecast, which assumes that every job uses its whole time limit.`,
 		Example: `  muster squeue
   muster squeue --me -t pending --start
   muster squeue -n report -o '%j|%T|%r'`,
@@ -141,7 +143,7 @@ func newQueueReport(k *call, q *jobQuery) (report *queueReport, err error) {
 	}
 	if k.given.Has("json") { // as under Slurm, it takes no format and no order
 		report.isJSON = true
-		q.provide(isDetail | isDependency | isPartition)
+		q.provide(isDetail | isDependency | isPartition | isForecast)
 		return report, nil
 	}
 	fields := queueFields()

@@ -64,9 +64,9 @@ func queueFields() fieldTable[*jobRow] {
 		timeSpan("L", "timeleft", "TIME_LEFT", isDetail, (*jobRow).timeLeft),
 		counted("", "pendingtime", "PENDING_TIME", plain, func(r *jobRow) int { return int(r.waited().Seconds()) }),
 		dated("V", "submittime", "SUBMIT_TIME", plain, (*jobRow).submitted),
-		dated("", "eligibletime", "ELIGIBLE_TIME", plain, (*jobRow).submitted),
-		dated("", "accruetime", "ACCRUE_TIME", plain, (*jobRow).submitted),
-		dated("S", "starttime", "START_TIME", plain, (*jobRow).expectedStart),
+		dated("", "eligibletime", "ELIGIBLE_TIME", plain, (*jobRow).eligible),
+		dated("", "accruetime", "ACCRUE_TIME", plain, (*jobRow).eligible),
+		dated("S", "starttime", "START_TIME", isForecast, (*jobRow).expectedStart),
 		dated("e", "endtime", "END_TIME", isDetail, (*jobRow).expectedEnd),
 
 		counted("D", "numnodes", "NODES", plain, func(r *jobRow) int { return r.nodes }),
@@ -206,13 +206,6 @@ func (r *jobRow) timeLeft() time.Duration {
 		return unlimited
 	}
 	return max(r.limit-r.elapsed.Truncate(time.Second), 0)
-}
-
-func (r *jobRow) expectedStart() time.Time {
-	if r.state == statePending {
-		return timeOfMs(r.job.StartsByUnixMs)
-	}
-	return r.start
 }
 
 func (r *jobRow) expectedEnd() time.Time {

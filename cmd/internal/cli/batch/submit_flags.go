@@ -11,6 +11,7 @@ var optionsForFlags = map[string]string{
 	"time": "time", "warn": "signal", "cwd": "chdir", "export": "export", "array": "array", "name": "job-name",
 	"wait": "wait", "dry-run": "test-only", "log-file": "output", "error-file": "error",
 	"hosts": "nodelist", "avoid-hosts": "exclude", "whole-hosts": "exclusive", "requeue": "requeue",
+	"hold": "hold", "begin": "begin",
 }
 
 // notInMusterLineError refuses a flag of notInMusterLines.

@@ -21,7 +21,7 @@ func NewAgain(c *base.Globals) *cobra.Command {
 		Short: "Resubmit an ended job, or the failed tasks of an array",
 		Long: `Resubmit an ended job with the same name, settings, environment and uploaded files. For an array, rerun
 the tasks that failed or were canceled. If the job is yours and uses an image, it gets your current
-registry credentials.
+registry credentials. A hold or a begin time is not repeated.
 
 You cannot resubmit a shell, or a job that remains only in the history. Use 'muster shell' or
 'muster submit' instead.`,

@@ -1,3 +1,3 @@
 // Package jobs has the commands that manage worlds and jobs: those below world and job, and wait,
-// cancel, again, requeue, stats, stop, start and address.
+// cancel, again, requeue, hold, release, stats, stop, start and address.
 package jobs

@@ -3,11 +3,13 @@ package jobs
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -16,7 +18,8 @@ import (
 )
 
 func NewRequeue(c *base.Globals) *cobra.Command {
-	return &cobra.Command{
+	var holds bool
+	cmd := &cobra.Command{
 		Use:   "requeue [JOB …]",
 		Short: "Stop jobs, and put them at the back of the queue",
 		Long: `Stop jobs that were submitted with --requeue, and put them at the back of the queue with a fresh time
@@ -34,23 +37,29 @@ Inside a job, the command defaults to the current job or task, and does not requ
 			if len(args) == 0 && ownWorld == "" {
 				return parse.Usagef("give a job: only a command inside a job can omit it")
 			}
+			var hold *musterv1.Hold
+			if holds {
+				hold = &musterv1.Hold{}
+			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 				if len(args) == 0 {
-					return requeue(ctx, c.Printer(cmd), cluster, ownWorld)
+					return requeue(ctx, c.Printer(cmd), cluster, ownWorld, hold)
 				}
-				return requeueAll(ctx, c.Printer(cmd), cluster, args)
+				return requeueAll(ctx, c.Printer(cmd), cluster, args, hold)
 			})
 		},
 	}
+	flagdef.Bool(cmd, &holds, "hold", false, "keep the jobs out of the queue until you run 'muster release'")
+	return cmd
 }
 
 // requeueAll requeues each job. It goes on after a refusal, but not after the end of ctx.
-func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, args []string) error {
+func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, args []string, hold *musterv1.Hold) error {
 	var failures []error
 	for _, arg := range args {
 		name, err := lookup.CurrentName(ctx, cluster, arg)
 		if err == nil {
-			call := func() error { return requeue(ctx, p, cluster, name) }
+			call := func() error { return requeue(ctx, p, cluster, name, hold) }
 			// OrAbsent explains a known name without a world, or retries if the world has just appeared.
 			err = lookup.OrAbsent(ctx, cluster, call(), name, anyGeneration, call)
 		}
@@ -62,9 +71,12 @@ func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	return errors.Join(failures...)
 }
 
-// requeue requeues a job, task or replica by its full name, and prints the result.
-func requeue(ctx context.Context, p render.Printer, cluster *client.Cluster, name string) error {
-	answer, err := cluster.Restart(ctx, &musterv1.RestartRequest{World: name, All: true, Requeue: true})
+// requeue requeues a job, task or replica by its full name, and prints the result. hold may be nil.
+func requeue(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, hold *musterv1.Hold) error {
+	answer, err := cluster.Restart(ctx, &musterv1.RestartRequest{World: name, All: true, Requeue: true, Hold: hold})
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED && hold != nil {
+		return fmt.Errorf("cannot use --hold: %w", err)
+	}
 	if err != nil {
 		return err
 	}
@@ -73,9 +85,14 @@ func requeue(ctx context.Context, p render.Printer, cluster *client.Cluster, nam
 		Requeued bool   `json:"requeued"`
 	}{name, answer.GetRanks() > 0}
 	return p.Value(result, func(t *render.Buffer) {
-		if result.Requeued {
+		switch {
+		case result.Requeued && hold != nil:
+			t.Line("Requeued and held %s.", name)
+		case result.Requeued:
 			t.Line("Requeued %s.", name)
-		} else {
+		case hold != nil:
+			t.Line("Held %s, which was still waiting.", name)
+		default:
 			t.Line("Nothing to requeue: %s still waits.", name)
 		}
 	})

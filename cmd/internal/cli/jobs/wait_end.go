@@ -43,6 +43,7 @@ and it expires, the exit code is 4. Neither a timeout nor Ctrl-C stops the jobs.
 				if err != nil {
 					return lookup.IfTooOld(err, "'muster job wait'")
 				}
+				defer noteHolds(ctx, cmd.ErrOrStderr(), cluster, jobs)()
 				failure, err := waitAll(ctx, c.Printer(cmd), cluster, jobs)
 				return cmp.Or(err, failure)
 			})

@@ -24,7 +24,7 @@ const maxFailedNeedsArray = "--max-failed needs --array: it counts failed tasks"
 // environment. placeOf returns where a flag was written.
 func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.Place) (_ *musterv1.SubmitJobRequest, err error) {
 	spec := &musterv1.JobSpec{AfterNamesakes: f.afterNamesakes}
-	req := &musterv1.SubmitJobRequest{Spec: spec, ReplaceEnded: f.world.replace}
+	req := &musterv1.SubmitJobRequest{Spec: spec, ReplaceEnded: f.world.replace, Deferral: f.deferral()}
 	given := cmd.Flags().Changed
 	if f.world.replace && !given("name") {
 		return nil, placeOf("replace").Errorf("--replace needs --name: without it, each job gets a new name")
@@ -52,12 +52,15 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 		}
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 			spec.After = append(spec.After, &musterv1.Dependency{
-				Name: name, AnyEnd: flag == "after-any", OnlyFailure: flag == "after-failure",
+				Name: name, AnyEnd: flag == "after-any", OnlyFailure: flag == "after-failure", OnStart: flag == "after-start",
 			})
 		}
 		return nil
 	}
-	return req, cmp.Or(addDependencies("after", f.after), addDependencies("after-any", f.afterAny), addDependencies("after-failure", f.afterFailure))
+	return req, cmp.Or(
+		addDependencies("after", f.after), addDependencies("after-any", f.afterAny),
+		addDependencies("after-failure", f.afterFailure), addDependencies("after-start", f.afterStart),
+	)
 }
 
 // IsPrivate returns --private, which applies to all roles of a job.

@@ -35,7 +35,10 @@ type Submit struct {
 	file, array         string
 	after, afterAny     []string
 	afterFailure        []string
+	afterStart          []string
 	afterNamesakes      bool
+	hold                bool
+	begin               string // in RFC 3339
 	logFile, errorFile  string
 	storeScript         bool
 	requeues, maxFailed uint32
@@ -73,10 +76,18 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	flagdef.Names(cmd, &f.afterFailure, "after-failure", nil,
 		"job or task that must end unsuccessfully before this job starts; may be repeated",
 		orderHelp.At(23), NotForShell.At(43), WholeJob)
+	flagdef.Names(cmd, &f.afterStart, "after-start", nil, "job or task that must start, or end, before this job starts; may be repeated",
+		orderHelp.At(24), NotForShell.At(44), WholeJob)
 	flagdef.Bool(cmd, &f.afterNamesakes, "after-namesakes", false,
 		"start only after your earlier jobs with the same name have ended; "+
 			"a trailing number, as in train-7, is ignored when names are compared",
 		orderHelp.At(26), NotForShell.At(46), WholeJob)
+	flagdef.Bool(cmd, &f.hold, "hold", false, "keep the job out of the queue until you run 'muster release'",
+		orderHelp.At(27), NotForShell.At(47), WholeJob)
+	flagdef.TextOf(readBegin)(cmd, &f.begin, "begin", "",
+		"earliest start, as a duration such as 2h, or a time such as 18:00, tomorrow or 2026-03-01T08:00; "+
+			"a time without a zone is local",
+		orderHelp.At(28), NotForShell.At(48), WholeJob)
 	flagdef.Path(cmd, &f.logFile, "log-file", "",
 		"file on the host that receives a copy of the output, such as logs/%x-%r.out: "+
 			"%x is the job name, %j the job number, %r the rank, %a the task index",
@@ -137,6 +148,7 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 		return nil, err
 	}
 	req.Numbered, req.AfterNumber = numbered, afterNumber
+	req.Deferral = f.deferral()
 	req.Spec.LogFile = f.logFile
 	req.Spec.ErrorFile = f.errorFile
 	req.Spec.RequeueAtLimit = f.requeues

@@ -91,7 +91,7 @@ func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []
 
 // IsJob reports whether the flags of submit ask for more than a single world.
 func IsJob(cmd *cobra.Command) bool {
-	jobFlags := []string{"file", "array", "after", "after-any", "after-failure", "after-namesakes"}
+	jobFlags := []string{"file", "array", "after", "after-any", "after-failure", "after-start", "after-namesakes"}
 	return slices.ContainsFunc(jobFlags, cmd.Flags().Changed)
 }
 
@@ -123,7 +123,7 @@ var newerSettings = map[string]string{
 	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",
 	"whole_hosts": "--whole-hosts", ".hosts": "--hosts", "avoid_hosts": "--avoid-hosts", "error_file": "--error-file",
 	"requeue": "--requeue", "after_namesakes": "--after-namesakes", "only_failure": "--after-failure", "script": "--store-script",
-	"image": "--image",
+	"image": "--image", "deferral": "--hold or --begin", "on_start": "--after-start",
 }
 
 // nameUnsupportedFlag adds the responsible flag to the error if an older cluster refuses a field.
