@@ -148,7 +148,10 @@ var commandRows = []commandRow{
 		listsWorlds,
 		{"waiting", goesOn, `waiting to forward: task $name waits for its turn`},
 	}},
-	{"queue $arg", sharedJob, []cell{{anyKind, 0, `^(No job|None of these jobs) waits`}}}, // see also "queue selects…" below
+	{"queue $arg", sharedJob, []cell{ // see also "queue selects…" below
+		{"array", 0, `\n- +$job \(1 task\) .* its array runs at most 2 tasks at once`},
+		{oneWorld + "roles waiting", 0, `^(No job|None of these jobs) waits`},
+	}},
 	{"view --world $arg", sharedJob, []cell{
 		{oneWorld, 0, `$world\b`},
 		{several, 0, `$world\b.*$job-(1|b-0)\b`},
@@ -232,6 +235,16 @@ var commandRows = []commandRow{
 		{oneWorld + several, 0, `^Requeued $name\.\n$`},
 		{"waiting", 0, `^Nothing to requeue: $name still waits\.\n$`},
 	}},
+	{"requeue --hold $arg", requeuedJob, []cell{
+		{oneWorld + several, 0, `^Requeued and held $name\.\n$`},
+		{"waiting", 0, `^Held $name, which was still waiting\.\n$`},
+	}},
+	{"hold $arg", ownJob, []cell{
+		{wholeJob + "array replica", 0, `^Held job $job\. Its running ranks continue`},
+		{"task", 0, `^Held task $name\. Its running ranks continue`},
+		{"waiting", 0, `^Held task $name\.\n$`},
+	}},
+	{"release $arg", ownJob, []cell{{anyKind, 0, `^Nothing to release: (job $job|task $name) is not held\.\n$`}}},
 	{"cancel $arg", ownJob, []cell{{anyKind, 0, `^Canceled (job|task|replica) $name\.`}}},
 	{"world stop $arg", ownJob, []cell{{ownWorld + "waiting", 0, `\n$name +(Stopping|Ended)`}, {ofRoles, 0, `^Stopping job $job\.`}}},
 	{"job stop $arg", ownJob, []cell{{ownWorld + "waiting", 0, `\n$name +(Stopping|Ended)`}, {ofRoles, 0, `^Stopping job $job\.`}}},
@@ -300,11 +313,11 @@ var commandRows = []commandRow{
 		{"waiting", 0, `^JobId=\d+ ArrayJobId=\d+ ArrayTaskId=2 .*JobState=PENDING `},
 		hasNoID,
 	}},
-	{"scontrol update JobId=$id TimeLimit=180", sharedJob, []cell{
-		{wholeJob + "task", 0, `^$`},
-		{"array waiting", 1, `its limit cannot change while it waits for other jobs or tasks`},
+	{"scontrol update JobId=$id TimeLimit=180", ownJob, []cell{
+		{wholeJob + "array task waiting", 0, `^$`},
 		hasNoID,
 	}},
+	{"scontrol hold $id", ownJob, []cell{{wholeJob + "array task waiting", 0, `^$`}, hasNoID}},
 	{"scontrol requeue $id", requeuedJob, []cell{
 		{wholeJob + "task", 0, `^$`},
 		{"array", 1, `^Job is pending execution for job $id\nChanged: $id_\[0-1\]\. Not changed: $id_2\.\n$`},

@@ -62,6 +62,11 @@ func (s *session) anyJob() {
 	s.hidden(func() { s.runs("muster world wait long --for live") })
 	s.runs("muster requeue long")
 	s.exits(1, "muster requeue train")
+	s.hidden(func() { s.runs("muster world wait long --for live") })
+	s.command("hold")
+	s.runs("muster hold long --reason 'the data set is not ready'")
+	s.command("release")
+	s.runs("muster release long")
 	s.hidden(func() {
 		s.runs("muster cancel long --wait")
 		s.runs("muster world delete long")

@@ -25,7 +25,7 @@ func newPartitionedPool(t *testing.T) partitionedPool {
 	for _, name := range []string{"c1", "g1", "g2"} {
 		_, err := p.root.Join(ctx, client.MemberConfig{
 			Machine: name, Key: name, Address: "tcp:127.0.0.1", Host: idleHost{}, Labels: map[string]string{"partition": name[:1] + "pu"},
-			Offer: &musterv1.HostSpec{Slots: 8, MilliCpus: 8000, Features: strings.Fields("environment exec gpus notices private script steps")},
+			Offer: &musterv1.HostSpec{Slots: 8, MilliCpus: 8000, Features: strings.Fields("environment exec gpus notices private script steps unprivileged")},
 		})
 		require.NoError(t, err)
 	}

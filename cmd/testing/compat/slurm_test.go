@@ -26,12 +26,13 @@ const optionsOfAllocations = `job-name= J= chdir= D= time= t= nodes= N= ntasks= 
 // help has no list of them. An option with "=" takes a value.
 var optionsOfSlurm = map[string]string{
 	"sbatch": optionsOfJobsAndSteps + `wrap= parsable wait W test-only array= a= dependency= d= kill-on-invalid-dep= requeue no-requeue
+		hold H begin= b=
 		signal= wait-all-nodes= ignore-pbs get-user-env batch=`,
 	"srun": optionsOfJobsAndSteps + `jobid= label l unbuffered u kill-on-bad-exit K wait= W= overlap exact relative= r= mpi=
 		preserve-env E disable-status X quit-on-interrupt cpu-bind= cpu_bind= whole accel-bind= resv-ports threads= T= slurmd-debug=
-		msg-timeout= compress pty x11 immediate I dependency= d= signal= test-only`,
+		msg-timeout= compress pty x11 immediate I dependency= d= signal= test-only hold H begin= b=`,
 	"salloc": optionsOfAllocations + `no-shell immediate I kill-command K dependency= d= signal= wait-all-nodes= no-bell bell
-		get-user-env x11`,
+		get-user-env x11 hold H begin= b=`,
 	"squeue": `jobs= j= user= u= me name= n= states= t= partition= p= account= A= nodelist= w= noheader h long l array r sort= S=
 		format= o= Format= O= start all a clusters= M= qos= q= json helpformat helpFormat`,
 	"sacct": `jobs= j= user= u= allusers a name= state= s= partition= r= account= A= nodelist= N= starttime= S= endtime= E=

@@ -125,8 +125,8 @@ its caller has gone`},
 salloc sh -c 'flock --nonblock --conflict-exit-code 7 ${PATH%%:*}/.. true; echo $?'`, `7`},
 
 	"srun --test-only starts nothing": {`
-srun --test-only -J tested touch ran 2>&1; echo $?; id tested; ls`, `
-srun: the job is valid, and would run 1 tasks on 1 nodes
+srun --test-only -J tested touch ran 2>&1 | cut -d' ' -f1-6; echo $PIPESTATUS; id tested; ls`, `
+srun: Job 0 to start at
 0`},
 
 	"srun has its own job": {`

@@ -1,0 +1,96 @@
+package process
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
+)
+
+// awaiting is a function of bash that repeats a command until it succeeds.
+const awaiting = `set -e; await() { until "$@"; do sleep 0.1; done; }; `
+
+// TestHoldCommands: holds, begin times, the dependency on a start and the default partition take
+// effect on real hosts. The cases holds.sh and ondemand.sh compare Slurm's commands with Slurm.
+func TestHoldCommands(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	p := newBatchPool(t, 1, patientLease...)
+	p.joined(p.addHost(t, batchHostPrefix+"2", "--label", "partition=gpu").Program)
+	p.must("cluster", "set", "default-partition=gpu")
+	subtests := p.sideBySide(t)
+	defer subtests.wait()
+
+	subtests.run("a job file is held, and another job follows its start", func(t *testing.T, u *batchUser) {
+		u.write("job.yaml", "name: pair\nhold: yes\ncommand: touch started; until [ -e followed ]; do sleep 0.1; done\nroles: {a: {}, b: {}}\n")
+		assert.Equal(t, "job.yaml\nsaid\n1", u.sh(awaiting+`
+			muster submit -f job.yaml >&2
+			muster submit --name follower --after-start pair -- touch followed >&2
+			muster wait pair follower >/dev/null 2>said &
+			await grep -qs 'job pair is held' said
+			muster submit --wait -- true
+			ls
+			muster release pair >&2
+			wait $!
+			grep -c held said`))
+	})
+	subtests.run("a job starts at its begin time", func(t *testing.T, u *batchUser) {
+		u.sh(`begin=$(($(date +%s) + 3)); muster submit --wait --begin @$begin -- sh -c "test \$(date +%s) -ge $begin"`)
+	})
+	subtests.run("a requeued job stays held", func(t *testing.T, u *batchUser) {
+		assert.Equal(t, "run\nrun\nrun", u.sh(awaiting+`
+			muster submit --name long --requeue -- sh -c 'echo run >>runs; [ -e last ] || exec sleep 600' >&2
+			muster world wait long --for live >&2
+			await test -s runs
+			muster requeue --hold long >&2
+			await sh -c 'squeue -h -n long -o %T:%r | grep -q PENDING:JobHeld'
+			touch last
+			muster submit --wait -- true
+			cat runs
+			muster release long >&2
+			muster wait long >&2
+			cat runs`))
+	})
+	subtests.run("jobs get the default partition", func(t *testing.T, u *batchUser) {
+		assert.Equal(t, "all\ngpu*\ngpu\ngpu\ngpu\n"+batchHostPrefix+"2", u.sh(`set -e
+			sinfo -ho %P
+			sbatch -QW -o out --wrap 'echo $SLURM_JOB_PARTITION'; cat out
+			salloc -Q printenv SLURM_JOB_PARTITION
+			srun -Q printenv SLURM_JOB_PARTITION SLURMD_NODENAME`))
+	})
+}
+
+// TestUpgrade_HoldsNeedTheNewRules: under the servers of a release, each new option fails with its
+// name, and creates no job. The command lines of that release still work.
+func TestUpgrade_HoldsNeedTheNewRules(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	if !strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  seff ") {
+		t.Skip("it needs a release with version 6: make test-upgrade FROM=v1.5.0")
+	}
+	u := batchPoolOn(t, releasedCluster(t), 0).user(t)
+	id := u.sh("sbatch --parsable --begin now --requeue --wrap true")
+	for line, words := range map[string]string{
+		"muster submit --hold -- true":                   "cannot use --hold or --begin",
+		"muster submit --begin 1h --array 0-1 -- true":   "cannot use --hold or --begin",
+		"muster submit --after-start " + id + " -- true": "cannot use --after-start",
+		"muster hold " + id:                              "cannot hold jobs",
+		"muster release " + id:                           "cannot release jobs",
+		"muster requeue --hold " + id:                    "cannot use --hold",
+		"sbatch -H --wrap true":                          "cannot use --hold or --begin",
+		"srun --begin now+1hour true":                    "cannot use --hold or --begin",
+		"sbatch --wrap true -d after:" + id:              "cannot use --dependency after",
+		"scontrol hold " + id:                            "cannot hold, release or delay a job",
+		"scontrol update StartTime=noon JobId=" + id:     "cannot hold, release or delay a job",
+	} {
+		code, _, errs := u.try(line)
+		require.Equal(t, 1, code, line)
+		assert.Regexp(t, words+".*version 7", errs, line)
+	}
+	assert.Equal(t, id+" 5:00 N/A", u.sh("scontrol update TimeLimit=5 JobId="+id+" && sinfo -h && squeue -h --start -o '%i %l %S'"))
+	assert.Contains(t, u.sh("sbatch --test-only --wrap true 2>&1"), "the job is valid")
+}
