@@ -31,11 +31,11 @@ The team's quota and its other limits still apply. A new allowance replaces the 
 
 When the allowance expires or is removed, running jobs continue. Waiting jobs fall back to priority 0,
 and wait until they fit within the team's --max-gpus-per-user.`,
-		Example: `  muster team allow vision ann --max-gpus 16 --priority 10 --for 7d
-  muster team allow vision ann --remove`,
+		Example: `  muster team allow vision bob --max-gpus 16 --priority 10 --for 7d
+  muster team allow vision bob --remove`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 || args[0] == "" || args[1] == "" {
-				return parse.Usagef("specify a team and one of its users, such as: vision ann")
+				return parse.Usagef("specify a team and one of its users, such as: vision bob")
 			}
 			return nil
 		},

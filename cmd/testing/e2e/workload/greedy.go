@@ -61,6 +61,10 @@ func RunGreedy(cfg Config) {
 			defer greedy.Close()
 			defer rival.Close()
 			d.greedy, d.rival = greedy.Cluster(), rival.Cluster()
+			hasAllowances := d.hasAllowances()
+			if hasAllowances && d.percent(50) { // the rounds must then hold for a user with an allowance
+				d.allow(0, 24*time.Hour)
+			}
 			for round := 0; round < greedyRounds && len(cfg.Record.Violations()) == 0; round++ {
 				d.play(fmt.Sprintf("%s-%d", host.Name, round))
 			}
@@ -69,6 +73,9 @@ func RunGreedy(cfg Config) {
 			}
 			if len(cfg.Record.Violations()) == 0 {
 				d.preemptBeforeDrain()
+			}
+			if hasAllowances && len(cfg.Record.Violations()) == 0 {
+				d.outlastAllowance()
 			}
 		})
 	}

@@ -42,7 +42,7 @@ func (o *owners) configure(ctx context.Context) {
 	}
 }
 
-// administer closes a host, or changes the limits of a team.
+// administer closes a host, or changes the limits of a team. It may also grant an allowance.
 func (u *owner) administer() {
 	if host := drawOne(u.dice, u.hosts...).Name; u.percent(55) {
 		u.drain(host)
@@ -51,6 +51,23 @@ func (u *owner) administer() {
 	} else {
 		_ = u.limit(drawOne(u.dice, ownerTeams[1:]...), u.limits())
 	}
+	if u.rules.known() >= allowanceRules && u.percent(30) {
+		drawOne(u.dice, u.users[1:]...).getAllowance(u)
+	}
+}
+
+// getAllowance lets an administrator grant u a short allowance. Its GPU limit never binds, so all
+// checks apply as before, and the team's own limits must hold in spite of it. outlastAllowance
+// checks what it allows.
+func (u *owner) getAllowance(admin *owner) {
+	ctx, cancel := patiently()
+	defer cancel()
+	_, _ = admin.admin.Cluster().SetTeam(ctx, &musterv1.SetTeamRequest{ // u may not have logged in yet
+		Team: u.team,
+		Allow: &musterv1.SetTeamRequest_Allow{
+			User: u.machine, MaxGpus: new(uint32(1000)), Priority: 1, ForNs: int64(admin.seconds(1, 30)),
+		},
+	})
 }
 
 // limit replaces the limits of a team.
