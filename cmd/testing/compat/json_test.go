@@ -98,6 +98,7 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	o.liveWorld()
 	o.sharing()
 	o.anyJob()
+	o.heldJob()
 	o.show("links", "slurm-bin")
 	o.show("setup server --dry-run", "--force --node n1 --peers n1=127.0.0.1")
 	o.show("setup host --dry-run", "--force")
@@ -164,6 +165,16 @@ func (o tour) failedWorld() {
 	o.show("world run-again", "failed")
 	o.must("world wait failed --for ended")
 	o.show("world delete", "failed")
+}
+
+// heldJob covers a hold and a begin time. The job never starts.
+func (o tour) heldJob() {
+	o.must("submit --name held --begin 24h -- true")
+	o.show("hold", "held --reason test")
+	o.show("world get", "held")
+	o.show("release", "held")
+	o.must("cancel held --wait")
+	o.must("world delete held")
 }
 
 // showJob is show for a command that prints other keys for a job than for a world.
