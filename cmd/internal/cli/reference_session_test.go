@@ -47,7 +47,7 @@ func (s *session) run() {
 	for _, part := range []func(){
 		s.local, s.cluster, s.createWorlds, s.raftLog, s.startHosts, s.read, s.watch, s.restart, s.operateJobs, s.anyJob,
 		s.batchJobs, s.slurmQueries, s.closeHosts, s.stopWorld, s.saveAndRestore, s.teams, s.settings, s.alarms, s.console,
-		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem, s.members,
+		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.allowances, s.stopSystem, s.members,
 	} {
 		part()
 	}
@@ -357,6 +357,14 @@ func (s *session) teams() {
 	s.command("usage")
 	s.prose("The worlds in this example do not belong to a team, and their hosts do not have GPUs:")
 	s.runs("muster usage --since 30d")
+}
+
+// allowances follows access, whose list of identities would otherwise have bob.
+func (s *session) allowances() {
+	s.command("team allow")
+	s.runs("muster access add bob --role user --team vision > bob.invitation")
+	s.runs("muster team allow vision bob --max-gpus 16 --priority 10 --for 7d")
+	s.runs("muster team allow vision bob --remove")
 }
 
 func (s *session) settings() {

@@ -269,6 +269,8 @@ func (o tour) access() {
 	ann.show("login", "", o.write("ann.invitation", invitation))
 	ann.show("whoami", "")
 	ann.show("logout", "")
+	o.must("access add carol --role user --team lab")
+	o.show("team allow", "lab carol --max-gpus 2 --priority 1 --for 1h")
 	o.show("access group", "research --role user --team lab")
 	o.show("access list", "")
 	o.must("access group research --remove")

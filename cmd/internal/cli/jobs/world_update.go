@@ -60,7 +60,8 @@ includes the time that the world has already run. Only an administrator may rais
 would delay a waiting world that has a reservation.
 
 Changing --priority does not restart any ranks either. For an array or a job with roles, the priority
-applies to all current and future worlds. Only an administrator may raise a priority above 0.
+applies to all current and future worlds. Only an administrator may raise a priority above 0, or
+allow you to; see 'muster team allow'.
 
 WORLD may also be a job name or job number. For an array or a job with roles, changes other than the
 priority apply only to the worlds that currently exist, and 'muster again' does not repeat them, unless
