@@ -338,16 +338,9 @@ func (s *State) MayHaveHad(host *musterv1.ProcRef, generation uint64) bool {
 
 // Deadlines.
 
-// NextAllowanceEnd returns the cluster time at which the next allowance of a user expires, if the
-// wall clock keeps pace. That has no timer, since any entry from then on ends the allowance.
-func (s *State) NextAllowanceEnd() (atNs int64, ok bool) {
-	endMs := s.earliestAllowanceEndMs()
-	if endMs == noAllowanceEnds {
-		return 0, false
-	}
-	leftMs := min(max(endMs-s.core.WallMs, 0), maxTimeout/millisecond) // a wrong clock must not overflow it
-	return s.core.ClockNs + leftMs*millisecond, true
-}
+// HasAllowances reports whether some user has an allowance. Its end has no timer, so the leader
+// must keep writing entries.
+func (s *State) HasAllowances() bool { return s.earliestAllowanceEndMs() != noAllowanceEnds }
 
 // Timers yields every deadline of the state.
 func (s *State) Timers() iter.Seq[Timer] {

@@ -49,8 +49,7 @@ func (l *leadership) tick() {
 	hasTimers := l.timers.Len() > 0
 	isDue := false
 	l.state.Read(func(s *fsm.State) {
-		_, hasAllowances := s.NextAllowanceEnd()
-		needsClock := hasTimers || hasAllowances || s.AccessExpires() || s.AwaitsBeginTime() || s.WallMs() > l.wallMs()
+		needsClock := hasTimers || s.HasAllowances() || s.AccessExpires() || s.AwaitsBeginTime() || s.WallMs() > l.wallMs()
 		mayWait := isQuiet && silence < l.idleInterval(s)
 		isDue = needsClock && !mayWait
 	})
