@@ -11,8 +11,8 @@ import (
 
 	"muster/fsm"
 	"muster/fsm/fsmtest"
-	"muster/internal/forecast"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/internal/forecast"
 )
 
 // drawingOf returns a drawing with some hosts of 4 GPUs, for a caller that owns the jobs without an
