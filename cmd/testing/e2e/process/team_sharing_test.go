@@ -42,11 +42,13 @@ func TestTeams_ThePoolIsVisibleWithoutDetails(t *testing.T) {
 	array := ann.sbatch(options+"--gres gpu:1 --array 0-9", script)
 	ann.awaitOutput(`^3\n$`, "squeue -h -t R | wc -l")
 	after := ann.sbatch(options+"-d afterok:"+runs, script)
+	held := ann.sbatch(options+"--hold", script)
+	ann.sh("muster hold --reason xyzzy " + held)
 	require.Empty(t, bob.sh("squeue -h"), "other teams are hidden by default")
 
 	p.must("cluster", "set", "visibility=pool")
 	want := fmt.Sprintf(`^%s vera R 10:00 gres:gpu:2 3 all None\n%s vera R 10:00 gres:gpu:2 2 all None\n%[2]s vera PD 10:00 gres:gpu:1 1 all \w+\n`+
-		`%s vera PD 10:00 N/A 1 all Dependency\n$`, runs, array, after)
+		`%s vera PD 10:00 N/A 1 all Dependency\n%s vera PD 10:00 N/A 1 all JobHeldUser\n$`, runs, array, after, held)
 	bob.awaitOutput(want, "squeue -h -S i -o '%i %u %t %l %b %C %P %r'")
 	require.Equal(t, "FAILED 0", bob.sh("squeue -h -t all -j "+failed+" -O state,exit_code | xargs"))
 	require.Regexp(t, `(?s)JobName=\(hidden\).*JobState=RUNNING.*NodeList=`+batchHostPrefix, bob.sh("scontrol show job "+runs))
@@ -66,6 +68,7 @@ func TestTeams_ThePoolIsVisibleWithoutDetails(t *testing.T) {
 	// Commands that act on a selection neither reach those jobs, nor fail because of them.
 	own := bob.sbatch("--gres gpu:4", script)
 	bob.sh("scancel -u vera && scancel -t pending")
+	bob.try("scontrol release " + held + "; scontrol hold " + after + "; scancel " + runs)
 	bob.awaitOutput("^CANCELLED\n$", "squeue -h -t all -o %T -j "+own)
 	bob.awaitOutput(want, "squeue -h -S i -o '%i %u %t %l %b %C %P %r'")
 }
