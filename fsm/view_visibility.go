@@ -7,7 +7,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// What the members of a team see of the jobs of other teams.
+// Visibility: what do the members of a team see of the jobs of other teams?
 //
 // By default they see nothing. If the setting visibility is pool, three listings also have rows
 // for those jobs: the jobs, the queue and the hosts. Three rules keep such a row from revealing
