@@ -283,10 +283,17 @@ func TestPictures(t *testing.T) {
 		p.theme("light")
 		take("phone-jobs", allJobs)
 	})
+}
+
+func TestPictures_Queue(t *testing.T) {
+	if *pictures == "" {
+		t.Skip("only for make console-pictures")
+	}
 	play(t, func(s *stage) {
 		p := s.viewQueue(s.lab())
+		p.do(chromedp.EmulateViewport(1280, 830))
 		p.see(".plan .expected.own", "finetune")
-		p.do(chromedp.EmulateViewport(1280, 1000))
+		p.see(".queue tr:last-child", "evaluate", "about ")
 		p.picture(filepath.Join(*pictures, "queue"), "webp")
 	})
 }

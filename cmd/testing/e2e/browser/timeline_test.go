@@ -110,6 +110,16 @@ func TestTimeline_OfALab(t *testing.T) {
 		p.click(".chip", "8 days")
 		p.at("#/queue?hours=192")
 
+		const markup = "<u>no data</u>"
+		s.as(token).muster("hold finetune --reason", markup)
+		p.visit("#/queue")
+		p.see(".head", "2 jobs wait", "1 job is held")
+		p.see(".queue .own", "is held by ann", markup)
+		p.miss(".plan", "finetune")
+		p.miss("main u", "")
+		p.click(".queue a", "finetune")
+		p.see(".why", markup)
+
 		s.muster("cluster set visibility=pool")
 		p.visit("#/queue")
 		p.see(".head", "dan 6")
