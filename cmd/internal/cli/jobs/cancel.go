@@ -139,7 +139,7 @@ func (f *canceler) match(ctx context.Context, arg string) ([]*musterv1.FindJobRe
 	if jobs, err := f.list(ctx, pattern); err != nil || len(jobs) > 0 {
 		return jobs, err
 	}
-	// Omits Mine, Owner, Team, EndedWithinNs, PageToken, Generations, Brief, OnlyTroubled.
+	// Omits 10 fields.
 	ofAnyOwner := &musterv1.ListJobsRequest{Patterns: []string{pattern}, Labels: f.filter.Labels, Statuses: f.filter.Statuses}
 	if others, _ := f.cluster.ListJobs(ctx, ofAnyOwner); len(others.GetJobs()) > 0 {
 		return nil, fmt.Errorf("nothing was canceled: %q matches only other users' jobs, such as %s of %s; "+
