@@ -20,6 +20,8 @@ const (
 	livingSets = 2
 	// mostRollouts is the greatest number of replicas after a scale.
 	mostRollouts = 3
+	// forecastRules is the first version of the rules under which callers can ask for forecasts.
+	forecastRules = 7
 	// taskRole is the role of an array. Each other job ends with its primaryRole.
 	taskRole, primaryRole = "task", "trainer"
 )
@@ -143,6 +145,19 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	u.pool.mu.Unlock()
 	_, err := u.client.Cluster().SubmitJob(ctx, &musterv1.SubmitJobRequest{Spec: spec})
 	u.record.Notef(spec.Job, "is submitted as {%v}; error: %v", spec, err)
+	if err == nil && rules >= forecastRules {
+		u.forecast(ctx, spec)
+	}
+}
+
+// forecast asks when a job starts, and when another one like it would. The answers enter the
+// timeline, so a replay shows whether they are deterministic.
+func (u *submitter) forecast(ctx context.Context, spec *musterv1.JobSpec) {
+	found, err := u.client.Cluster().FindJob(ctx, &musterv1.FindJobRequest{Name: spec.Job, Forecast: true})
+	u.record.Notef(spec.Job, "has the forecast {%v}; error: %v", found.GetJob().GetForecast(), err)
+	another := &musterv1.ForecastJobRequest_Job{Job: &musterv1.SubmitJobRequest{Spec: spec, Numbered: true}}
+	answer, err := u.client.Cluster().ForecastJob(ctx, &musterv1.ForecastJobRequest{Submission: another, Advise: true})
+	u.record.Notef(spec.Job, "would have the forecast {%v} if it were submitted again; error: %v", answer, err)
 }
 
 // change stops, scales or retries a job. The cluster may refuse it.
