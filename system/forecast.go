@@ -38,6 +38,8 @@ const (
 	forecastLifetime = 10 * time.Second
 	// maxOverdue is how long a forecast that has passed is shown as "now". It is unknown after that.
 	maxOverdue = time.Minute
+	// atOnce is the wait below which a job counts as starting now. It may await an overdue timer.
+	atOnce = time.Second
 )
 
 // forecaster connects callers to the background runs of a term. Safe for concurrent use.

@@ -85,14 +85,14 @@ func (f firstForecasts) add(run *forecast.Forecast, wallMs int64) {
 	for _, stay := range run.Stays {
 		_, isKept := f[stay.Job]
 		wait := time.Duration(run.Start(stay.Job).ExpectedNs - run.NowNs)
-		if !isKept && !stay.Runs && wait > 0 && len(f) < maxFirstForecasts {
+		if !isKept && !stay.Runs && wait >= atOnce && len(f) < maxFirstForecasts {
 			f[stay.Job] = firstForecast{madeUnixMs: wallMs, wait: wait}
 		}
 	}
 }
 
-// scoreForecasts scores the jobs that have started, in the order of their starts. It keeps only the jobs
-// that still wait for their first start.
+// scoreForecasts scores the jobs that have started, in the order of their starts. It keeps only
+// the jobs that still wait for their first start.
 func (l *leadership) scoreForecasts(f firstForecasts, pace func() error) {
 	if len(f) == 0 {
 		return

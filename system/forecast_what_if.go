@@ -79,7 +79,7 @@ func (l *leadership) tryInTurn(ctx context.Context, submit *musterv1.Command) (t
 func (f forecasts) answer(trial *forecast.Trial, withAdvice bool) *musterv1.ForecastJobResponse {
 	answer := &musterv1.ForecastJobResponse{
 		Forecast:  f.describe(trial.Times, trial.NowNs),
-		StartsNow: trial.ExpectedNs == trial.NowNs,
+		StartsNow: trial.ExpectedNs != 0 && trial.ExpectedNs-trial.NowNs < int64(atOnce),
 		Hosts:     strings.Join(trial.Hosts, ","),
 		Cut:       trial.Cut,
 		NowUnixMs: f.wallMs,

@@ -23,7 +23,7 @@ var wallClockReaders = []string{
 	"cmd/internal/host/logs/recent.go", "cmd/internal/host/statedir/tempdir.go", "cmd/internal/cli/inspect/logs.go",
 	"cmd/internal/host/uploads/cleaner.go", "cmd/internal/host/images/space.go", "transport/archive/pack.go",
 	"cmd/internal/host/logs/stored.go", "cmd/internal/host/agent/notices.go", "cmd/internal/host/agent/saves.go",
-	"cmd/internal/render/queue.go", "cmd/internal/node/sample_teams.go", "cmd/testing/e2e/simulation/host_own_files.go",
+	"cmd/internal/node/sample_teams.go", "cmd/testing/e2e/simulation/host_own_files.go",
 	"cmd/internal/child/keeper/keeper_standby.go", "cmd/internal/child/sshd/sftp_listing.go", "cmd/internal/child/batchnode/agent.go",
 	"cmd/internal/child/puller/source.go", "cmd/internal/child/puller/tree.go", "transport/image/fingerprint.go",
 	"cmd/internal/cli/batch/job_row.go", "cmd/internal/cli/batch/sacct_times.go",
@@ -31,7 +31,7 @@ var wallClockReaders = []string{
 	"cmd/internal/host/series/series.go", "system/output/stats.go",
 	"cmd/internal/cli/admin/usage.go", "cmd/internal/node/mail/message.go", "system/scheduler/drains.go",
 	"system/system.go", "system/restore.go", "cmd/internal/node/node.go",
-	"cmd/internal/render/format.go", "cmd/internal/render/access.go", "cmd/internal/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
+	"cmd/internal/render/forecast.go", "cmd/internal/render/format.go", "cmd/internal/render/access.go", "cmd/internal/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }
 
 // TestWallClock: only wallClockReaders use the wall clock. Everything else measures differences of
