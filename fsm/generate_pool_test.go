@@ -249,7 +249,7 @@ func (g *generator) askForRoom(spec *musterv1.WorldSpec) {
 
 func (g *generator) seconds(from, n int) int64 { return int64(from+g.rng.IntN(n)) * int64(time.Second) }
 
-// limitCommand changes the limits of a team, an allowance, a priority, or the time limit of a world.
+// limitCommand changes the limits of a team, an allowance, a priority, or a world's time limit.
 func (g *generator) limitCommand() *musterv1.Command {
 	if g.drawsAllowance() && g.rng.IntN(2) == 0 {
 		return g.allowanceCommand()

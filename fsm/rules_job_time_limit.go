@@ -80,7 +80,7 @@ func (s *State) changeTimeLimitOfJob(j *job, limit int64) {
 	s.emitJob(j, 0, "for all that waits, "+describeTimeLimit(limit))
 }
 
-// submittedLimit returns the owner's choice of the time limit of r, and of the options that need one.
+// submittedLimit returns the owner's choice of the time limit of r, and of its options.
 func (r *role) submittedLimit() *musterv1.WorldRecord_Submitted {
 	if limits := r.job.rec.SubmittedLimits; len(limits) > 0 {
 		return limits[r.index]

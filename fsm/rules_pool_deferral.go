@@ -52,7 +52,7 @@ func (w *world) isDeferredAndWaits() bool { return len(w.vacant) > 0 && !MayAskF
 // A deferralChange changes a copy of the deferral of a world or job. That copy is never nil.
 type deferralChange func(d *musterv1.Deferral)
 
-// appliedTo returns the deferral after the change; nil if nothing defers any more. d may be nil.
+// appliedTo returns the deferral after the change; nil if no obstacle is left. d may be nil.
 func (change deferralChange) appliedTo(d *musterv1.Deferral) *musterv1.Deferral {
 	next := cmp.Or(proto.CloneOf(d), &musterv1.Deferral{})
 	change(next)

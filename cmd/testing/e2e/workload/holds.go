@@ -40,7 +40,7 @@ const (
 	holdPatience = 30 * time.Second
 )
 
-// RunHolds needs the hosts of RunGreedy. No other users may act, and faults may strike only servers.
+// RunHolds needs the hosts of RunGreedy. No other users may act, and only servers may fail.
 func RunHolds(cfg Config) {
 	admin := cfg.Connect("holds-admin")
 	defer admin.Close()
