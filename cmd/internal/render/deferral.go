@@ -2,7 +2,8 @@ package render
 
 import musterv1 "muster/proto/muster/v1"
 
-// deferralPairs returns the lines for the hold and the begin time of a job, or of a request for one.
+// deferralPairs returns the lines for the hold and the begin time of a job, or of a request for
+// one.
 func deferralPairs(d *musterv1.Deferral) (pairs [][2]string) {
 	if hold := d.GetHold(); hold != nil {
 		until := joinGiven(" ", textIf(hold.Holder != "", "by "+hold.Holder+","), "until it is released")

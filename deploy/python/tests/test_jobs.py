@@ -125,7 +125,9 @@ class Requests(unittest.TestCase):
             with self.subTest(flags=flags):
                 self.client.submit(["python3", "trial.py"], export="PATH", **keywords)
                 sent = self.server.upserts.pop()
-                self.assertEqual(sent, self.server.command("submit", "--export", "PATH", *flags, "--", "python3", "trial.py"))
+                typed = self.server.command("submit", "--export", "PATH", *flags, "--", "python3", "trial.py")
+                typed.ClearField("number_if_taken")  # only the command asks for that, from rules version 5 on
+                self.assertEqual(sent, typed)
 
     def test_same_stored_script_as_a_file(self) -> None:
         self.rules = 4

@@ -21,8 +21,8 @@ type arrayRows struct {
 	lastIndex uint32
 }
 
-// A likeness has all in which elements that have not run can differ. Only an element with a world can
-// have another hold, begin time or time limit than its array.
+// A likeness has the facts that elements must have in common to share a row. Only an element with a
+// world can have another hold, begin time or time limit than its array.
 type likeness struct {
 	outcome
 	hold        musterv1.Hold_Kind // unspecified if it is not held
@@ -240,8 +240,8 @@ func (a *arrayRows) newSharedRow(o outcome, deferral *musterv1.Deferral) *jobRow
 	return r
 }
 
-// markSelected notes that ids have named the elements. Like Slurm, it then omits the %2 of an id such
-// as 7_[0-9%2].
+// markSelected notes that ids have named the elements. Like Slurm, it then omits the %2 of an id
+// such as 7_[0-9%2].
 func (a *arrayRows) markSelected() {
 	for _, r := range a.rows {
 		r.isSelected = true

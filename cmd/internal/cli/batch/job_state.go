@@ -188,8 +188,8 @@ func obstacleOf(job *musterv1.JobSummary) musterv1.JobSummary_Obstacle {
 	return cmp.Or(job.Obstacle, guessObstacle(job.Reason))
 }
 
-// mayAwaitDependency also holds for a row with a stronger reason: a hold, or that it could not start
-// afterwards.
+// mayAwaitDependency also holds for a row with a stronger reason: a hold, or that it could not
+// start afterwards.
 func (r *jobRow) mayAwaitDependency() bool {
 	return r.state == statePending && (r.isHeld() || obstacleOf(r.job) == musterv1.JobSummary_OBSTACLE_DEPENDENCY)
 }

@@ -74,9 +74,9 @@ func (r *jobRow) expectedStart() time.Time {
 	return r.start
 }
 
-// readLateStarts asks for the forecasts of the waiting rows. It makes no call if there are none, so a
-// script that polls a running job costs the leader no forecast. After a failure, the rows keep the
-// times of their reservations.
+// readLateStarts asks for the forecasts of the waiting rows. It makes no call if there are none, so
+// a script that polls a running job costs the leader no forecast. After a failure, the rows keep
+// the times of their reservations.
 func (q *jobQuery) readLateStarts(ctx context.Context, cluster *client.Cluster, rows []*jobRow) {
 	waiting := map[uint64][]*jobRow{}
 	for _, r := range rows {

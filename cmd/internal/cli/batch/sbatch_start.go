@@ -36,17 +36,18 @@ func parseBegin(text string) (time.Time, error) {
 	return begin.Truncate(time.Second), nil
 }
 
-// noteStart checks a request without creating its job, and notes the late start in Slurm's words. The
-// job has the number 0, since any other number could come to mean a real job.
+// noteStart checks a request without creating its job, and notes the late start in Slurm's words.
+// The job has the number 0, since any other number could come to mean a real job.
 func (s *submission) noteStart(ctx context.Context, k *call, cluster *client.Cluster, r *request, placement slurm.Placement) error {
 	if _, err := r.Finish(k.cmd.Context(), k.Globals, k.cmd, cluster, submit.TestOnly); err != nil {
 		return err
 	}
 	answer, err := r.Forecast(ctx, cluster)
-	if err != nil {
+	if client.RefusalOf(err) != nil { // any other error only leaves the start unknown
 		return err
 	}
-	start := timeOfMs(answer.GetForecast().GetLateUnixMs())
+	// The leader converts between its clocks, so the start at a begin time may be a moment early.
+	start := timeOfMs(answer.GetForecast().GetLateUnixMs()).Round(time.Second)
 	switch {
 	case start.IsZero():
 		s.notef("the job is valid, and would run %d tasks on %d nodes; its start time is unknown", s.batch.Tasks, placement.Nodes)

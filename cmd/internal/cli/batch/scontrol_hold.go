@@ -16,8 +16,8 @@ import (
 // maxDeferredTasks is the number of tasks that one DeferRequest may name.
 const maxDeferredTasks = 1000
 
-// changeNamedJobs is changeJobs for words that may also be JobId=7, or Name=train for all living jobs
-// of the caller with that name.
+// changeNamedJobs is changeJobs for words that may also be JobId=7, or Name=train for all living
+// jobs of the caller with that name.
 func (k *call) changeNamedJobs(words []string, change jobChange) error {
 	var idLists []string
 	for _, word := range words {
@@ -103,7 +103,7 @@ func requeueWith(hold *musterv1.Hold) jobChange {
 			for _, w := range r.livingWorlds() {
 				req := &musterv1.RestartRequest{World: w.World, Generation: w.Generation, All: true, Requeue: true, Hold: hold}
 				if _, err := cluster.Restart(ctx, req); err != nil {
-					return err
+					return withOldRules(err, "requeue a job in this way")
 				}
 			}
 			return nil

@@ -56,7 +56,8 @@ func (k *call) updateJob(words []string) error {
 	})
 }
 
-// splitUpdate returns the ids of an update, and its values by the names of updateKeys in lower case.
+// splitUpdate returns the ids of an update, and its values by the names of updateKeys in lower
+// case.
 func splitUpdate(words []string) (idLists []string, values map[string]string, _ error) {
 	values = map[string]string{}
 	for len(words) > 0 {

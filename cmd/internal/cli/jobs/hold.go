@@ -64,8 +64,8 @@ func someJobs(_ *cobra.Command, args []string) error {
 	return lookup.CheckJobs(args, false)
 }
 
-// changeHolds holds or releases each job. It changes nothing if a name is unknown, and goes on after
-// a refusal.
+// changeHolds holds or releases each job. It changes nothing if a name is unknown, and goes on
+// after a refusal.
 func changeHolds(c *base.Globals, cmd *cobra.Command, args []string, change *musterv1.DeferRequest) error {
 	return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 		jobs, err := findAll(ctx, cluster, args)
@@ -165,7 +165,8 @@ func noteHolds(ctx context.Context, log io.Writer, cluster *client.Cluster, jobs
 	}
 }
 
-// isHeldBack reports whether a hold keeps a job or its part from starting. It ignores a failed query.
+// isHeldBack reports whether a hold keeps a job or its part from starting. It ignores a failed
+// query.
 func isHeldBack(ctx context.Context, cluster *client.Cluster, found *musterv1.FindJobResponse) bool {
 	switch part := found.Part; {
 	case part == nil:

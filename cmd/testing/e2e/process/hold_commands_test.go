@@ -20,7 +20,8 @@ func TestHoldCommands(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	p := newBatchPool(t, 1, patientLease...)
-	p.joined(p.addHost(t, batchHostPrefix+"2", "--label", "partition=gpu").Program)
+	agent, _ := startHost(t, p.Cluster, "gpu1", "--label", "partition=gpu", "--cpus", "4")
+	p.joined(agent)
 	p.must("cluster", "set", "default-partition=gpu")
 	subtests := p.sideBySide(t)
 	defer subtests.wait()
@@ -56,7 +57,7 @@ func TestHoldCommands(t *testing.T) {
 			cat runs`))
 	})
 	subtests.run("jobs get the default partition", func(t *testing.T, u *batchUser) {
-		assert.Equal(t, "all\ngpu*\ngpu\ngpu\ngpu\n"+batchHostPrefix+"2", u.sh(`set -e
+		assert.Equal(t, "all\ngpu*\ngpu\ngpu\ngpu\ngpu1", u.sh(`set -e
 			sinfo -ho %P
 			sbatch -QW -o out --wrap 'echo $SLURM_JOB_PARTITION'; cat out
 			salloc -Q printenv SLURM_JOB_PARTITION

@@ -49,4 +49,7 @@ echo "an allocation"
 srun -J holds-srun --hold echo released 2>said &
 await grep -q queued said; grep -c 'held state' said
 scontrol release "$(squeue -h -n holds-srun -o %i)"; wait
-sbatch --test-only -n2 -N1 -w "${NODE}2" --begin="$begin" --wrap true 2>&1 | grep -o 'to start at.*' | sed "s/$begin/BEGIN/"
+
+echo "a test"
+read -r _ _ _ _ _ _ start rest < <(sbatch --test-only -n2 -N1 -w "${NODE}2" --begin="$begin" --wrap true 2>&1)
+echo "$((($(date +%s -d "$start") - $(date +%s -d "$begin")) / 60)) minutes after its begin time, $rest"
