@@ -30,6 +30,7 @@ var wallClockReaders = []string{
 	"cmd/internal/child/keeper/output/times.go", "cmd/internal/host/logs/excerpt.go", "system/output/hosts.go", "transport/client/host_output.go",
 	"cmd/internal/host/series/series.go", "system/output/stats.go",
 	"cmd/internal/cli/admin/usage.go", "cmd/internal/node/mail/message.go", "system/scheduler/drains.go",
+	"cmd/testing/e2e/workload/holds.go", "cmd/testing/e2e/workload/greedy_draw.go",
 	"system/system.go", "system/restore.go", "cmd/internal/node/node.go",
 	"cmd/internal/render/forecast.go", "cmd/internal/render/format.go", "cmd/internal/render/access.go", "cmd/internal/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }

@@ -1138,7 +1138,7 @@ type DeferResponse struct {
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// Number of the selected worlds that still have hosts, and so run on.
 	Running uint32 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
-	// With the name of a whole array: number of tasks that keep a hold which the caller may not change.
+	// For a whole array: number of tasks that keep a hold which the caller may not change.
 	Kept uint32 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
 	// The state's number after this request.
 	Number        uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`

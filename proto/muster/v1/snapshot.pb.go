@@ -1156,7 +1156,7 @@ type JobRecord struct {
 	PriorityByAllowance bool `protobuf:"varint,740,opt,name=priority_by_allowance,json=priorityByAllowance,proto3" json:"priority_by_allowance,omitempty"`
 	// The hold and the begin time that its new worlds get. Absent after its end.
 	Deferral *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
-	// The owner's choice of the time limit for each role, without a priority. Empty if the spec has it.
+	// The owner's time limit for each role, without a priority. Empty if the spec has that choice.
 	SubmittedLimits []*WorldRecord_Submitted `protobuf:"bytes,712,rep,name=submitted_limits,json=submittedLimits,proto3" json:"submitted_limits,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

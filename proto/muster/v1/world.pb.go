@@ -884,7 +884,7 @@ func (Mail_Occasion) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{26, 0}
 }
 
-// Kind tells who may release the job.
+// Kind decides whether the owner may release the job.
 type Hold_Kind int32
 
 const (
@@ -4073,7 +4073,7 @@ func (x *Condition) GetDetail() *Detail {
 // Hold keeps a job out of the queue until it is released. It does not stop a job that runs.
 type Hold struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Who may release the job.
+	// Whether the owner may release the job.
 	Kind Hold_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=muster.v1.Hold_Kind" json:"kind,omitempty"`
 	// Reason, for display; at most 256 bytes. Only those who may read a private job get its reason.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`

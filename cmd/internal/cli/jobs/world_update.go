@@ -346,7 +346,7 @@ func updateWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.Res
 	if err != nil {
 		return nil, fmt.Errorf("world %s %w", req.World, err)
 	}
-	// Omits Meta, Ranks, Merge, UnsetVariables, ResetFields, Resume, Requeue.
+	// Omits Meta, Ranks, Merge, UnsetVariables, ResetFields, Resume, Requeue, Hold.
 	answer, err = cluster.Restart(ctx, &musterv1.RestartRequest{World: req.World, All: true, Exec: exec, Generation: world.Generation})
 	if err != nil {
 		return nil, err
