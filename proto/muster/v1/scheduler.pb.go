@@ -1453,7 +1453,7 @@ func (x *QueueResponse) GetTimeline() *Timeline {
 	return nil
 }
 
-// GPUHolders says who has the GPUs of the pool.
+// GPUHolders lists the owners of the jobs that have GPUs.
 type GPUHolders struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// GPUs of the pool, as in the status of the cluster.
