@@ -3,7 +3,6 @@ package fsm
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -92,7 +91,7 @@ func (o *overviewReader) visitWorld(s *State, generation uint64) (cost int) {
 	}
 	row := &musterv1.QueuedWorld{World: rec.World, Generation: generation, JobGeneration: rec.Replica.GetGeneration()}
 	row.Slots, row.Gpus = sizeOfSpec(rec.Spec)
-	o.addDeferred(row, rec, rec.Deferral, isSeen)
+	o.addDeferred(s, row, rec, rec.Deferral, isSeen)
 	return summaryCost
 }
 
@@ -107,10 +106,10 @@ func (o *overviewReader) visitJob(s *State, generation uint64) (cost int) {
 		groups, queued := groupWaitingTasks(j)
 		o.QueuedTasks[generation] = queued
 		if isSelected {
-			o.addDeferredTasks(j, groups, isSeen)
+			o.addDeferredTasks(s, j, groups, isSeen)
 		}
 	} else if isSelected {
-		o.addDeferredRoles(j, isSeen)
+		o.addDeferredRoles(s, j, isSeen)
 	}
 	return summaryCost + len(j.worlds())
 }
@@ -164,12 +163,12 @@ func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
 	return groups, queued
 }
 
-func (o *overviewReader) addDeferredTasks(j *job, groups []deferredTasks, isSeen bool) {
+func (o *overviewReader) addDeferredTasks(s *State, j *job, groups []deferredTasks, isSeen bool) {
 	for _, g := range groups {
 		row := rowOfJob(j)
 		row.Array, row.WaitingTasks = j.name(), g.count
 		row.Slots, row.Gpus = sizeOfSpec(j.roles[0].spec().World)
-		o.addDeferred(row, j.asWorld(), g.deferral, isSeen)
+		o.addDeferred(s, row, j.asWorld(), g.deferral, isSeen)
 		if row.Obstacle == musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT { // this leaves a redacted copy alone
 			row.Why = "its array runs at most " + plural(j.rec.Spec.Array.AtOnce, "task") + " at once"
 		}
@@ -177,7 +176,7 @@ func (o *overviewReader) addDeferredTasks(j *job, groups []deferredTasks, isSeen
 }
 
 // addDeferredRoles adds one row for all waiting replicas of a job.
-func (o *overviewReader) addDeferredRoles(j *job, isSeen bool) {
+func (o *overviewReader) addDeferredRoles(s *State, j *job, isSeen bool) {
 	row := rowOfJob(j)
 	for _, r := range j.roles {
 		ranks, gpus := sizeOfSpec(r.spec().World)
@@ -186,7 +185,7 @@ func (o *overviewReader) addDeferredRoles(j *job, isSeen bool) {
 		row.Gpus += waiting * gpus
 	}
 	if row.Slots > 0 {
-		o.addDeferred(row, j.asWorld(), j.rec.Deferral, isSeen)
+		o.addDeferred(s, row, j.asWorld(), j.rec.Deferral, isSeen)
 	}
 }
 
@@ -195,9 +194,11 @@ func rowOfJob(j *job) *musterv1.QueuedWorld {
 }
 
 // addDeferred completes a row from the record of its world or job, and adds it.
-func (o *overviewReader) addDeferred(row *musterv1.QueuedWorld, rec *musterv1.WorldRecord, d *musterv1.Deferral, isSeen bool) {
+func (o *overviewReader) addDeferred(
+	s *State, row *musterv1.QueuedWorld, rec *musterv1.WorldRecord, d *musterv1.Deferral, isSeen bool,
+) {
 	row.Owner, row.Team, row.Obstacle = rec.Owner, rec.Team, ObstacleOf(d)
-	row.Why = describeDeferredRow(d, o.rights.PermitPrivate("read", rec) == nil)
+	row.Why = s.describeDeferredRow(d, o.rights.PermitPrivate("read", rec) == nil)
 	if !isSeen {
 		row = Redact(row)
 	}
@@ -205,20 +206,23 @@ func (o *overviewReader) addDeferred(row *musterv1.QueuedWorld, rec *musterv1.Wo
 }
 
 // describeDeferredRow is describeDeferral with the reason of a hold, or the begin time.
-func describeDeferredRow(d *musterv1.Deferral, showsReason bool) string {
+func (s *State) describeDeferredRow(d *musterv1.Deferral, showsReason bool) string {
 	text := describeDeferral(d)
 	switch {
 	case d.Hold.GetReason() != "" && showsReason:
 		return text + ": " + d.Hold.Reason
 	case d.Hold == nil && d.BeginUnixMs != 0:
-		return fmt.Sprintf("%s, %s UTC", text, time.UnixMilli(d.BeginUnixMs).UTC().Format(time.DateTime))
+		return fmt.Sprintf("%s, in %v", text, time.Duration(s.timeUntilBegin(d)).Round(time.Second))
 	}
 	return text
 }
 
 // listHolders turns the sums of the owners into the list of the answer.
 func (o *overviewReader) listHolders() {
-	owners := slices.Sorted(maps.Keys(o.gpus))
+	var owners []string
+	for owner := range sorted(o.gpus) {
+		owners = append(owners, owner)
+	}
 	slices.SortStableFunc(owners, func(a, b string) int { return cmp.Compare(o.gpus[b], o.gpus[a]) })
 	o.Holders.OthersGpus = o.Holders.UsedGpus
 	for _, owner := range owners[:min(len(owners), maxGPUHolders)] {

@@ -61,7 +61,7 @@ func (s *System) Queue(
 	return listing.answer(ctx, from, known)
 }
 
-// forecastsOfPage returns the forecasts for a page. Only the first page of a listing waits for them.
+// forecastsOfPage returns the forecasts for a page. Only the first page waits for them.
 func (l *leadership) forecastsOfPage(ctx context.Context, from int) forecasts {
 	if from == 0 {
 		return l.askForecast(ctx)

@@ -48,8 +48,8 @@ func Queue(t *Buffer, queue *musterv1.QueueResponse, filter QueueFilter) {
 	}
 }
 
-// holdersText says who has the GPUs, as in "22 of 24 GPUs in use: bob 8, erin 7, others 7". It is
-// empty if the pool has none, or the servers are too old to tell.
+// holdersText lists the owners with GPUs, as in "22 of 24 GPUs in use: bob 8, erin 7, others 7". It
+// is empty if the pool has none, or the servers are too old to tell.
 func holdersText(pool *musterv1.GPUHolders) string {
 	if pool.GetGpus() == 0 {
 		return ""
