@@ -97,7 +97,13 @@ func (q *jobQuery) readLateStarts(ctx context.Context, cluster *client.Cluster, 
 	listing, _ := cluster.ListJobs(ctx, req)
 	for _, job := range listing.GetJobs() {
 		for _, r := range waiting[job.Generation] {
-			r.lateStart = timeOfMs(job.Forecast.GetLateUnixMs())
+			r.lateStart = lateStartOf(job.Forecast)
 		}
 	}
+}
+
+// lateStartOf returns the zero time if the start is unknown. It rounds to a second, since the
+// leader converts between its clocks, and a start at a begin time could show as a second early.
+func lateStartOf(forecast *musterv1.Forecast) time.Time {
+	return timeOfMs(forecast.GetLateUnixMs()).Round(time.Second)
 }

@@ -46,8 +46,7 @@ func (s *submission) noteStart(ctx context.Context, k *call, cluster *client.Clu
 	if client.RefusalOf(err) != nil { // any other error only leaves the start unknown
 		return err
 	}
-	// The leader converts between its clocks, so the start at a begin time may be a moment early.
-	start := timeOfMs(answer.GetForecast().GetLateUnixMs()).Round(time.Second)
+	start := lateStartOf(answer.GetForecast())
 	switch {
 	case start.IsZero():
 		s.notef("the job is valid, and would run %d tasks on %d nodes; its start time is unknown", s.batch.Tasks, placement.Nodes)

@@ -92,6 +92,7 @@ func changeHold(
 	ctx context.Context, p render.Printer, cluster *client.Cluster, found *musterv1.FindJobResponse, req *musterv1.DeferRequest,
 ) error {
 	if found.Job.GetKind() != musterv1.JobSummary_KIND_ARRAY { // a replica stands for its job
+		// Omits Part, NowUnixMs.
 		found = &musterv1.FindJobResponse{Job: found.Job}
 	}
 	subject := render.FoundSubject(found)
