@@ -131,13 +131,13 @@ func TestInstall_StudentsNeedOnlyTheirAccounts(t *testing.T) {
 	require.NotContains(t, m.run(as("emil", "muster jobs --all")), "private-name")
 	out, ok := m.try(as("emil", "scancel "+danas))
 	require.False(t, ok, out)
+	m.run(as("dana", "scancel "+danas))
+	m.run(as("ann", "muster cancel private-name"))
 
 	for _, fault := range []string{"systemctl kill --kill-who main --signal KILL muster-host", "systemctl reload muster-host"} {
 		m.run(fault)
 		require.Contains(t, m.await(as("emil", "muster whoami")), "emil")
 	}
-	m.run(as("dana", "scancel "+danas))
-	m.run(as("ann", "muster cancel private-name"))
 
 	// The same machine becomes a login node.
 	t.Cleanup(func() {
