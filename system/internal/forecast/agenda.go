@@ -120,7 +120,7 @@ func (r *run) keepAppointments(atNs int64) error {
 	return r.play(completed, commands...)
 }
 
-// advance moves the run to its next plan or appointment. It returns false if it has reached the horizon.
+// advance moves the run to its next plan or appointment. It returns false at the horizon.
 func (r *run) advance() (more bool, _ error) {
 	horizonNs := r.fromNs + int64(Horizon)
 	nextNs := r.nextAppointmentNs()

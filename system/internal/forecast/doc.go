@@ -12,8 +12,8 @@
 //
 // A forecast has two runs, and both assume that no job arrives and that nothing fails:
 //
-//	expected   each job runs as long as similar jobs have (fsm/view_run_times.go), but not beyond its
-//	           limit; without similar jobs it uses its whole limit
+//	expected   each job runs as long as similar jobs have (fsm/view_run_times.go), but not beyond
+//	           its limit; without similar jobs it uses its whole limit
 //	late       each job uses its whole limit, and all its requeues
 //
 // In both, a job completes when its time is over. A job without an assumed end runs for ever. A

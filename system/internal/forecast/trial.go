@@ -29,7 +29,7 @@ type Trial struct {
 	StartsPreemptible bool
 }
 
-// Try is Run for a snapshot of TakeWith. It has a smaller budget, and ends when the job has started.
+// Try is Run for a snapshot of TakeWith. It has a smaller budget, and ends when the job starts.
 func Try(snapshot *Snapshot, pace func() error) (_ *Trial, err error) {
 	defer keepPanic(&err)
 	t := &Trial{NowNs: snapshot.nowNs}
