@@ -1898,7 +1898,8 @@ func (*AttendResponse) Descriptor() ([]byte, []int) {
 }
 
 // ForecastJobRequest asks when a job would start if the caller submitted it now. Nothing is
-// created. The job's name, environment, secret variables and upload do not matter.
+// created. It is refused if the submission would be. The environment, secret variables and upload
+// do not matter.
 type ForecastJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The submission, which needs no `meta`.
@@ -1999,9 +2000,9 @@ type ForecastJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// When the job, or its first part, would start; absent if that is unknown.
 	Forecast *Forecast `protobuf:"bytes,1,opt,name=forecast,proto3" json:"forecast,omitempty"`
-	// It would get hosts at once, or as soon as the jobs that it preempts have stopped.
+	// It would get hosts at once.
 	StartsNow bool `protobuf:"varint,2,opt,name=starts_now,json=startsNow,proto3" json:"starts_now,omitempty"`
-	// The hosts on which it would start, for display, such as "gpu[01-02]"; empty if unknown.
+	// The names of the hosts on which it would start, separated by commas; empty if unknown.
 	Hosts string `protobuf:"bytes,3,opt,name=hosts,proto3" json:"hosts,omitempty"`
 	// With `advise`: a shorter time limit with which it would start now; 0 = none was found.
 	ShorterLimitNs int64 `protobuf:"varint,4,opt,name=shorter_limit_ns,json=shorterLimitNs,proto3" json:"shorter_limit_ns,omitempty"`
