@@ -32,7 +32,7 @@ the queue. To stop a job and hold it, use 'muster requeue --hold'.
 
 If you specify an array, all of its tasks are held. If you specify a replica, its whole job is held. You
 can hold any job that you may cancel. The owner of a job cannot release somebody else's hold.`,
-		Example: "  muster hold train\n  muster hold 43 sweep-42-7 --reason \"the data set is not ready\"",
+		Example: "  muster hold long --reason 'the data set is not ready'\n  muster hold 43 sweep-42-7",
 		Args:    someJobs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeHolds(c, cmd, args, &musterv1.DeferRequest{Change: &musterv1.DeferRequest_Hold{Hold: hold}})
@@ -48,7 +48,7 @@ func NewRelease(c *base.Globals) *cobra.Command {
 		Short: "Let held jobs join the queue",
 		Long: `Release held jobs or tasks. They join the back of the queue, unless they still wait for a begin time or
 for other jobs. If you specify an array, all of its tasks are released.`,
-		Example: "  muster release train\n  muster release 43 sweep-42-7",
+		Example: "  muster release long\n  muster release 43 sweep-42-7",
 		Args:    someJobs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			release := &musterv1.DeferRequest_Release_{Release: &musterv1.DeferRequest_Release{}}
