@@ -84,6 +84,8 @@ func ScoreText(status *musterv1.ForecastStatus) string {
 // WhatIfNotes returns the sentences on when a job would start, if it were submitted now.
 func WhatIfNotes(answer *musterv1.ForecastJobResponse) (notes []string) {
 	switch text := forecastText(answer.GetForecast(), answer.GetNowUnixMs()); {
+	case answer.GetNote() != "":
+		notes = append(notes, "the job "+OneLine(answer.Note))
 	case answer.GetStartsNow():
 		notes = append(notes, "the job would start now")
 	case text != "":

@@ -2124,7 +2124,8 @@ class ForecastJobResponse(Message):
     starts_if_preemptible: b.bool
     cut: b.bool
     now_unix_ms: b.int
-    def __init__(_self, *, forecast: Forecast | None = ..., starts_now: b.bool | None = ..., hosts: b.str | None = ..., shorter_limit_ns: b.int | None = ..., starts_if_preemptible: b.bool | None = ..., cut: b.bool | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
+    note: b.str
+    def __init__(_self, *, forecast: Forecast | None = ..., starts_now: b.bool | None = ..., hosts: b.str | None = ..., shorter_limit_ns: b.int | None = ..., starts_if_preemptible: b.bool | None = ..., cut: b.bool | None = ..., now_unix_ms: b.int | None = ..., note: b.str | None = ...) -> None: ...
 
 class JobSummary(Message):
     Kind: _Enum

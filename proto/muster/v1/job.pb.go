@@ -2011,7 +2011,9 @@ type ForecastJobResponse struct {
 	// The leader has given up before the forecast was complete.
 	Cut bool `protobuf:"varint,6,opt,name=cut,proto3" json:"cut,omitempty"`
 	// Wall clock of the leader in Unix milliseconds.
-	NowUnixMs     int64 `protobuf:"varint,7,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	NowUnixMs int64 `protobuf:"varint,7,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	// Why the job cannot run or has no forecast, in words that follow "the job"; otherwise empty.
+	Note          string `protobuf:"bytes,8,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2093,6 +2095,13 @@ func (x *ForecastJobResponse) GetNowUnixMs() int64 {
 		return x.NowUnixMs
 	}
 	return 0
+}
+
+func (x *ForecastJobResponse) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
 }
 
 // Range is the indexes first, first + step, and so on up to last.
@@ -2661,7 +2670,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x03job\x18\x02 \x01(\v2\x1b.muster.v1.SubmitJobRequestH\x00R\x03job\x12\x16\n" +
 	"\x06advise\x18\x03 \x01(\bR\x06adviseB\f\n" +
 	"\n" +
-	"submission\"\x8b\x02\n" +
+	"submission\"\x9f\x02\n" +
 	"\x13ForecastJobResponse\x12/\n" +
 	"\bforecast\x18\x01 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x12\x1d\n" +
 	"\n" +
@@ -2670,7 +2679,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x10shorter_limit_ns\x18\x04 \x01(\x03R\x0eshorterLimitNs\x122\n" +
 	"\x15starts_if_preemptible\x18\x05 \x01(\bR\x13startsIfPreemptible\x12\x10\n" +
 	"\x03cut\x18\x06 \x01(\bR\x03cut\x12\x1e\n" +
-	"\vnow_unix_ms\x18\a \x01(\x03R\tnowUnixMsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\vnow_unix_ms\x18\a \x01(\x03R\tnowUnixMs\x12\x12\n" +
+	"\x04note\x18\b \x01(\tR\x04noteB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_job_proto_rawDescOnce sync.Once
