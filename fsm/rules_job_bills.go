@@ -70,7 +70,7 @@ func (s *State) bookBill(t *musterv1.Totals, w *world) {
 	if w.places.Len() == 0 {
 		return
 	}
-	granted := w.granted()
+	granted := s.granted(w)
 	addAttempt(b, &musterv1.Bill_Attempt{
 		Number:       w.rec.Attempt,
 		HeldMs:       heldMs,
@@ -85,16 +85,17 @@ func (s *State) bookBill(t *musterv1.Totals, w *world) {
 }
 
 // granted returns what the places of w have at present.
-func (w *world) granted() *musterv1.Bill_Amount {
-	ranks := uint32(w.allocation.Slots)
-	if w.rec.Spec.GetWholeHosts() { // its allocation also has the slots that no rank uses
-		ranks = 0
-		for _, p := range w.places.Values() {
-			from, to := RanksOf(w.rec, p.Place)
-			ranks += to - from
-		}
+func (s *State) granted(w *world) *musterv1.Bill_Amount {
+	if !w.rec.Spec.GetWholeHosts() {
+		return amountOf(w.allocation, uint32(w.allocation.Slots))
 	}
-	return amountOf(w.allocation, ranks)
+	// A whole host has slots that no rank uses, and some of those hosts may offer no CPUs.
+	sum := &musterv1.Bill_Amount{}
+	for _, p := range w.places.Values() {
+		from, to := RanksOf(w.rec, p.Place)
+		addAmount(sum, amountOf(s.hostAt(p.Host).used, to-from))
+	}
+	return sum
 }
 
 // amountOf returns the amount for some ranks that have a room together.
@@ -252,7 +253,7 @@ func (r *role) addBill(sum *musterv1.Bill, t *musterv1.Totals) {
 // keepGreatestGrant raises the grant of r in sum, which may be nil, to what its replicas have now.
 // Call it before a replica ends. A replica without hosts counts with what it last had, since the
 // replicas of a job that is stopped in the queue have all run together.
-func (r *role) keepGreatestGrant(sum *musterv1.Bill) {
+func (s *State) keepGreatestGrant(r *role, sum *musterv1.Bill) {
 	if len(sum.GetRoles()) <= r.index || r.job.isArray() || r.job.hasOneWorld() {
 		return
 	}
@@ -261,7 +262,7 @@ func (r *role) keepGreatestGrant(sum *musterv1.Bill) {
 		if last := w.rec.Totals.GetBill().GetRoles(); w.places.Len() == 0 && len(last) > 0 {
 			addAmount(together, last[0].Granted)
 		} else {
-			addAmount(together, w.granted())
+			addAmount(together, s.granted(w))
 		}
 	}
 	if together.Ranks > 0 {
@@ -287,7 +288,7 @@ func (s *State) billOfJob(j *job) *musterv1.Bill {
 				hasHosts = true
 			}
 		}
-		r.keepGreatestGrant(sum)
+		s.keepGreatestGrant(r, sum)
 	}
 	for i, r := range j.roles[:min(len(j.roles), len(sum.Roles))] {
 		if hasHosts && !j.isArray() {

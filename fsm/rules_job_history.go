@@ -631,7 +631,7 @@ func (s *State) closeTotals(w *world, run *musterv1.LatestRun) *musterv1.Totals 
 		sum.LatestRun = run
 		r.job.addTotals(sum, t, s.runTime(w.rec))
 		r.addBill(sum.Bill, t)
-		r.keepGreatestGrant(sum.Bill)
+		s.keepGreatestGrant(r, sum.Bill)
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.Totals = sum })
 	}
 	return t

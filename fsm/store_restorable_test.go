@@ -38,6 +38,8 @@ func TestMaxRestoreBytes_CoversTheState(t *testing.T) {
 		"host":         maxHosts * medium,
 		"access":       maxIdentities * medium,
 		"browser":      maxBrowsers * medium,
+		"group_rule":   maxGroupRules * small,
+		"unix_bar":     maxBars * small,
 		"ended_ranks":  maxOutcomeBytes,
 		"team":         maxTeams * medium,
 		"usage":        maxUsageRecords * small,

@@ -13,8 +13,8 @@ import (
 )
 
 // wallClockReaders are the files that may convert a time to a date or back. They show dates to
-// people, write those of certificates and entries, read those of files, or choose the first number
-// of an empty cluster.
+// people or read theirs, write those of certificates and entries, read those of files, or choose
+// the first number of an empty cluster.
 var wallClockReaders = []string{
 	"system/webhook/sign.go", "system/webhook/deliver.go", "cmd/internal/node/notify.go",
 	"transport/server/alarms.go", "cmd/internal/node/jobs.go", "cmd/internal/parse/times.go",
@@ -27,6 +27,7 @@ var wallClockReaders = []string{
 	"cmd/internal/child/keeper/keeper_standby.go", "cmd/internal/child/sshd/sftp_listing.go", "cmd/internal/child/batchnode/agent.go",
 	"cmd/internal/child/puller/source.go", "cmd/internal/child/puller/tree.go", "transport/image/fingerprint.go",
 	"cmd/internal/cli/batch/job_row.go", "cmd/internal/cli/batch/sacct_times.go",
+	"cmd/internal/cli/batch/scontrol_update.go", "cmd/internal/cli/specflags/begin.go", "cmd/internal/slurm/moments.go",
 	"cmd/internal/child/keeper/output/times.go", "cmd/internal/host/logs/excerpt.go", "system/output/hosts.go", "transport/client/host_output.go",
 	"cmd/internal/host/series/series.go", "system/output/stats.go",
 	"cmd/internal/cli/admin/usage.go", "cmd/internal/node/mail/message.go", "system/scheduler/drains.go",
