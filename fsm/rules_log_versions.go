@@ -58,6 +58,8 @@ func refuseVersion5() *musterv1.Outcome {
 const (
 	// Before, no host could vouch for a Unix user, and a forgotten identity left no bar.
 	hostsVouchForUsers = version7
+	// Before, an invitation of a group without --uses was told to choose another name.
+	groupsAskForUses = version7
 	// Before, a rank never started if place 0 had completed, and its host then got a new agent.
 	replacedMastersKeepPort = version7
 	// Before, a missing user or directory failed a world even on a machine that had just started.

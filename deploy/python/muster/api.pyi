@@ -1376,7 +1376,8 @@ class UnixBar(Message):
     identity: b.str
     team: b.str
     revoked_by: b.str
-    def __init__(_self, *, unix_user: b.str | None = ..., identity: b.str | None = ..., team: b.str | None = ..., revoked_by: b.str | None = ...) -> None: ...
+    demoted_to: b.int
+    def __init__(_self, *, unix_user: b.str | None = ..., identity: b.str | None = ..., team: b.str | None = ..., revoked_by: b.str | None = ..., demoted_to: b.int | None = ...) -> None: ...
 
 class SetGroupRuleRequest(Request[SetGroupRuleResponse]):
     meta: RequestMeta

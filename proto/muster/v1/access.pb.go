@@ -2356,8 +2356,10 @@ type UnixBar struct {
 	Identity string `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
 	// Its team.
 	Team string `protobuf:"bytes,3,opt,name=team,proto3" json:"team,omitempty"`
-	// The caller that has revoked it; empty if it has expired.
-	RevokedBy     string `protobuf:"bytes,4,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
+	// The caller that has revoked it; empty if it has expired, or was demoted.
+	RevokedBy string `protobuf:"bytes,4,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
+	// Set if it has not ended, but has lost its Unix user by getting this role.
+	DemotedTo     Grant_Role `protobuf:"varint,5,opt,name=demoted_to,json=demotedTo,proto3,enum=muster.v1.Grant_Role" json:"demoted_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2418,6 +2420,13 @@ func (x *UnixBar) GetRevokedBy() string {
 		return x.RevokedBy
 	}
 	return ""
+}
+
+func (x *UnixBar) GetDemotedTo() Grant_Role {
+	if x != nil {
+		return x.DemotedTo
+	}
+	return Grant_ROLE_UNSPECIFIED
 }
 
 // SetGroupRuleRequest creates, changes or removes the rule of a Unix group. A changed rule keeps
@@ -2887,13 +2896,15 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12)\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x15.muster.v1.Grant.RoleR\x04role\x12\x12\n" +
 	"\x04team\x18\x03 \x01(\tR\x04team\x12\x18\n" +
-	"\acreated\x18\x04 \x01(\x04R\acreated\"u\n" +
+	"\acreated\x18\x04 \x01(\x04R\acreated\"\xab\x01\n" +
 	"\aUnixBar\x12\x1b\n" +
 	"\tunix_user\x18\x01 \x01(\tR\bunixUser\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x12\n" +
 	"\x04team\x18\x03 \x01(\tR\x04team\x12\x1d\n" +
 	"\n" +
-	"revoked_by\x18\x04 \x01(\tR\trevokedBy\"\xb2\x01\n" +
+	"revoked_by\x18\x04 \x01(\tR\trevokedBy\x124\n" +
+	"\n" +
+	"demoted_to\x18\x05 \x01(\x0e2\x15.muster.v1.Grant.RoleR\tdemotedTo\"\xb2\x01\n" +
 	"\x13SetGroupRuleRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x15\n" +
 	"\x05group\x18\xf9\x05 \x01(\tR\x05group\x12*\n" +
@@ -2992,13 +3003,14 @@ var file_muster_v1_access_proto_depIdxs = []int32{
 	8,  // 19: muster.v1.RetireResponse.security:type_name -> muster.v1.Security
 	2,  // 20: muster.v1.BrowserRecord.caller:type_name -> muster.v1.Caller
 	1,  // 21: muster.v1.GroupRule.role:type_name -> muster.v1.Grant.Role
-	37, // 22: muster.v1.SetGroupRuleRequest.meta:type_name -> muster.v1.RequestMeta
-	1,  // 23: muster.v1.SetGroupRuleRequest.role:type_name -> muster.v1.Grant.Role
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	1,  // 22: muster.v1.UnixBar.demoted_to:type_name -> muster.v1.Grant.Role
+	37, // 23: muster.v1.SetGroupRuleRequest.meta:type_name -> muster.v1.RequestMeta
+	1,  // 24: muster.v1.SetGroupRuleRequest.role:type_name -> muster.v1.Grant.Role
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_access_proto_init() }
