@@ -80,7 +80,7 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 		"r&sparesGPUs != 0 && room.GPUs > 0", "r&sparesGPUs != 0 && room.GPUs > 1",
 	}},
 	{"a user's limit forgets a GPU", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/rules_pool_teams.go", []string{
-		"ofOwner, more)", "ofOwner.Minus(Room{GPUs: 1}), more)",
+		"h.owners.of(owner), more)", "h.owners.of(owner).Minus(Room{GPUs: 1}), more)",
 	}},
 	{"a device is freed before its process has ended", "devices", "transport/client/host_rank.go", []string{
 		" || other.competesWith(r)", "",
