@@ -20,7 +20,7 @@ func (c *Cluster) ForecastJob(ctx context.Context, req *musterv1.ForecastJobRequ
 			removeSecrets(role.GetWorld())
 		}
 	}
-	return do(ctx, c.client, call{op: "forecast job", read: true}, rpc(newJobs, jobService.ForecastJob, req))
+	return do(ctx, c.client, call{op: "forecast job", read: true, slow: true}, rpc(newJobs, jobService.ForecastJob, req))
 }
 
 // removeSecrets removes the confidential parts of a spec, which may be nil.
