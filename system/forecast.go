@@ -92,7 +92,7 @@ func (l *leadership) forecastOnDemand(ctx context.Context) {
 		case <-l.forecaster.wanted:
 			l.runForecast(ctx, firsts)
 		case <-scoreIsDue:
-			l.counts.forecastBudget.run(ctx, func(pace func() error) { l.scoreForecasts(firsts, pace) })
+			l.counts.forecastBudget.run(ctx, func(pace func() error) { l.keepScore(firsts, nil, 0, pace) })
 		}
 	}
 }
@@ -114,8 +114,7 @@ func (l *leadership) runForecast(ctx context.Context, firsts firstForecasts) {
 		})
 		run.result, err = forecast.Run(snapshot, pace)
 		if err == nil {
-			firsts.add(run.result, wallMs)
-			l.scoreForecasts(firsts, pace)
+			l.keepScore(firsts, run.result, wallMs, pace)
 		}
 	})
 	if ctx.Err() != nil {

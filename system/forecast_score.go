@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"math"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -89,6 +90,21 @@ func (f firstForecasts) add(run *forecast.Forecast, wallMs int64) {
 			f[stay.Job] = firstForecast{madeUnixMs: wallMs, wait: wait}
 		}
 	}
+}
+
+// keepScore adds the forecasts of a run, which may be nil, and scores the jobs that have started. A
+// panic must not end the leader. It drops the first forecasts, so that it is not repeated for ever.
+func (l *leadership) keepScore(f firstForecasts, run *forecast.Forecast, wallMs int64, pace func() error) {
+	defer func() {
+		if r := recover(); r != nil {
+			clear(f)
+			l.log.Error("panic in the score of forecasts; please report it", "panic", r, "stack", string(debug.Stack()))
+		}
+	}()
+	if run != nil {
+		f.add(run, wallMs)
+	}
+	l.scoreForecasts(f, pace)
 }
 
 // scoreForecasts scores the jobs that have started, in the order of their starts. It keeps only

@@ -1,8 +1,10 @@
 package system
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -153,6 +155,26 @@ func TestForecast_ScoresTheFirstForecastOfEachJob(t *testing.T) {
 		synctest.Wait()
 		p.term.duringRead = func() { t.Error("the leader reads the state although no job awaits its score") }
 		time.Sleep(time.Hour)
+	})
+}
+
+func TestForecast_APanicInTheScoreEndsNeitherTheLeaderNorTheForecasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := forecastPool(t)
+		p.forecastOf("w1")
+		synctest.Wait()
+		var panics atomic.Int32
+		p.term.duringRead = func() {
+			if bytes.Contains(debug.Stack(), []byte("scoreForecasts")) {
+				panics.Add(1)
+				panic("a bug")
+			}
+		}
+		p.createForAnHour("w3")
+		time.Sleep(5 * scoreInterval)
+		require.EqualValues(t, 1, panics.Load(), "between runs")
+		require.NotNil(t, p.forecastOf("w3"))
+		require.EqualValues(t, 2, panics.Load(), "after a run")
 	})
 }
 
