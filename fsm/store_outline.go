@@ -36,6 +36,7 @@ type Outline struct {
 	worlds   []outlinedWorld // unsorted
 	places   []*musterv1.PlaceRecord
 	stops    []*musterv1.StopRecord // unsorted
+	stopping map[uint64]bool        // the worlds for whose ranks a stop waits
 	teams    []*musterv1.TeamRecord
 	usage    []*musterv1.Usage
 	archives []*musterv1.ArchiveRecord
@@ -72,6 +73,7 @@ func (s *State) Outline(submission *musterv1.Command) *Outline {
 		hosts:    make([]outlinedHost, 0, len(s.pool.hosts)),
 		worlds:   make([]outlinedWorld, 0, len(s.worlds)),
 		places:   make([]*musterv1.PlaceRecord, 0, len(s.worlds)),
+		stopping: map[uint64]bool{},
 		teams:    s.teams.Values(),
 		usage:    slices.Clone(s.usage[s.usageIndexFrom(uint32(max(s.core.WallMs/DayMs-outlineUsageDays, 0))):]),
 		archives: s.archives.Values(),
@@ -86,6 +88,12 @@ func (s *State) Outline(submission *musterv1.Command) *Outline {
 	}
 	for _, op := range unsorted(nil, s.stops) {
 		o.stops = append(o.stops, op.rec)
+		if op.openInAll == 0 {
+			continue
+		}
+		for generation, targets := range sorted(op.open) {
+			o.stopping[generation] = targets > 0
+		}
 	}
 	for _, j := range s.jobs.byName.Values() {
 		if submission != nil || !j.hasEnded() {

@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"strings"
@@ -17,7 +18,8 @@ import (
 // rehearsal takes the part of the hosts, and they are perfect:
 //
 //   - They start the ranks of a world as soon as the rules allow that, and need no image or port.
-//   - They stop ranks at once, so the stops that were in progress are over when a rehearsal begins.
+//   - Running ranks end when the user says so, also in a stop. So a world that is being stopped
+//     keeps its hosts until then, or until the rules give it up.
 //   - They never fail, and never report a step or a save. Lost hosts do not return.
 //
 // An outline has no members, so the rehearsal makes up those of the worlds with a program. Other
@@ -49,17 +51,21 @@ func (o *Outline) Rehearse(nowNs int64) (*Rehearsal, error) {
 
 	byGeneration := func(a, b outlinedWorld) int { return cmp.Compare(a.rec.Generation, b.rec.Generation) }
 	for _, w := range slices.SortedFunc(slices.Values(o.worlds), byGeneration) {
-		r.makeUpRanks(w)
+		r.makeUpRanks(w, o.stopping[w.rec.Generation])
 	}
 	l.deriveIndexes()
 	if l.checkErr != nil {
 		return nil, l.checkErr
 	}
 	for _, w := range s.worldsFrom("") {
-		if w.rec.Spec.GetExec() != nil {
-			s.touch(w)
-			s.worldChanged(w)
+		if w.rec.Spec.GetExec() == nil {
+			continue
 		}
+		if o.stopping[w.rec.Generation] {
+			r.makeUpTargets(w)
+		}
+		s.touch(w)
+		s.worldChanged(w)
 	}
 	s.entry.wallMs = s.core.WallMs
 	r.obey()
@@ -73,13 +79,13 @@ func (o *Outline) Rehearse(nowNs int64) (*Rehearsal, error) {
 }
 
 // makeUpRanks gives a loaded world the members that it has in the cluster, as far as they matter.
-func (r *Rehearsal) makeUpRanks(outlined outlinedWorld) {
+func (r *Rehearsal) makeUpRanks(outlined outlinedWorld, isStopping bool) {
 	s := r.State
 	w := s.byGeneration[outlined.rec.Generation]
 	if w.rec.Spec.GetExec() == nil {
 		return
 	}
-	runs := outlined.runs && w.rec.Stop == 0
+	runs := isStopping || (outlined.runs && w.rec.Stop == 0)
 	for place := range PlacesOf(w.rec) {
 		// A place of a running world needs no host if its ranks have completed or joined by themselves.
 		_, isVacant := slices.BinarySearch(outlined.vacant, place)
@@ -92,6 +98,14 @@ func (r *Rehearsal) makeUpRanks(outlined outlinedWorld) {
 	}
 }
 
+// makeUpTargets lets the stop of a loaded world wait for all its ranks.
+func (r *Rehearsal) makeUpTargets(w *world) {
+	s := r.State
+	for _, slot := range w.members.from(0) {
+		s.addTarget(s.stops[w.rec.Stop], w, s.recs.at(slot))
+	}
+}
+
 // submit applies the submission of an outline, with the rights that its caller has in the cluster.
 func (r *Rehearsal) submit(o *Outline) (out *musterv1.Outcome) {
 	if o.refusal != nil {
@@ -99,18 +113,26 @@ func (r *Rehearsal) submit(o *Outline) (out *musterv1.Outcome) {
 	}
 	s := r.State
 	s.entry.rights = o.rights
+	var asked, name string
 	if q := o.submission.GetSubmitJob(); q != nil {
+		asked, name = q.GetSpec().GetJob(), s.nameJob(o.rights, q).name
 		out = s.applySubmitJob(q)
 	} else {
-		out = s.applyUpsertWorld(o.submission.GetUpsertWorld())
+		q := o.submission.GetUpsertWorld()
+		asked, name = q.GetSpec().GetWorld(), s.nameWorld(o.rights, q).name
+		out = s.applyUpsertWorld(q)
+	}
+	if refusal := out.GetRefusal(); refusal != nil && name != asked { // Nobody knows that name.
+		unnamed := strings.NewReplacer("job "+name+" ", "the job ", "world "+name+" ", "the job ")
+		refusal.Message = unnamed.Replace(refusal.Message)
 	}
 	r.obey()
 	return out
 }
 
-// Play moves the clock, lets all ranks of some worlds complete, and applies commands of the leader.
-// The effects include those of the starts and stops that follow. After an error, the rehearsal must
-// not be used again.
+// Play moves the clock, ends all ranks of some worlds, and applies commands of the leader. Those
+// ranks complete, unless they are being stopped. The effects include those of the starts and stops
+// that follow. After an error, the rehearsal must not be used again.
 func (r *Rehearsal) Play(atNs int64, completed []uint64, commands ...*musterv1.Command) (Effects, error) {
 	s := r.State
 	// Omits Format, RaftTerm.
@@ -123,7 +145,13 @@ func (r *Rehearsal) Play(atNs int64, completed []uint64, commands ...*musterv1.C
 	s.entry = entryContext{wallMs: e.WallMs} // The digester stays idle.
 	s.advanceClusterClock(e)
 	for _, generation := range completed {
-		r.completeRanks(s.byGeneration[generation])
+		switch w := s.byGeneration[generation]; {
+		case w == nil:
+		case w.rec.Stop != 0:
+			r.stopRanks(w)
+		default:
+			r.completeRanks(w)
+		}
 	}
 	s.settle()
 	s.applyCommands(e)
@@ -154,7 +182,9 @@ func (r *Rehearsal) obeyFor(w *world) {
 	switch {
 	case w == nil:
 	case w.rec.Stop != 0:
-		r.stopRanks(w)
+		if w.alive.all == 0 { // No program needs a grace.
+			r.stopRanks(w)
+		}
 	case w.mayOrderSpawns() && w.places.Len() > 0 && len(w.vacant) == 0 && !w.isLive():
 		r.startRanks(w)
 	}
@@ -195,11 +225,8 @@ func (r *Rehearsal) stopRanks(w *world) {
 	}
 }
 
-// completeRanks lets each running rank of w complete. w may be nil.
+// completeRanks lets each running rank of w complete.
 func (r *Rehearsal) completeRanks(w *world) {
-	if w == nil {
-		return
-	}
 	s := r.State
 	success := &musterv1.Exit{}
 	for _, slot := range w.members.from(0) {
@@ -212,23 +239,39 @@ func (r *Rehearsal) completeRanks(w *world) {
 	}
 }
 
-// HasWaiting reports whether a world, a task or a replica that is not held has yet to get hosts.
-func (r *Rehearsal) HasWaiting() bool {
+// Waiting yields the generations of all that is not held and has yet to get hosts: worlds, and jobs
+// with tasks or replicas that have no world. The second value is the generation of its job, or its
+// own.
+func (r *Rehearsal) Waiting() iter.Seq2[uint64, uint64] {
 	s := r.State
-	for _, j := range s.jobs.byName.Scan {
-		mayStartParts := !j.isEnding() && j.rec.Deferral.GetHold() == nil
-		for _, role := range j.roles {
-			if mayStartParts && role.tally.all()+uint32(role.worlds.Len()) < role.size {
-				return true
+	lacksWorlds := func(role *role) bool { return role.tally.all()+uint32(role.worlds.Len()) < role.size }
+	return func(yield func(generation, job uint64) bool) {
+		for _, j := range s.jobs.byName.Scan {
+			waits := !j.isEnding() && j.rec.Deferral.GetHold() == nil && slices.ContainsFunc(j.roles, lacksWorlds)
+			if waits && !yield(j.rec.Generation, j.rec.Generation) {
+				return
+			}
+		}
+		for w := range s.pool.waiting.Scan {
+			waits := w.rec.Deferral.GetHold() == nil && w.rec.Spec.GetExec() != nil
+			if waits && !yield(w.rec.Generation, cmp.Or(w.rec.Replica.GetGeneration(), w.rec.Generation)) {
+				return
 			}
 		}
 	}
-	for w := range s.pool.waiting.Scan {
-		if w.rec.Deferral.GetHold() == nil {
-			return true
-		}
+}
+
+// HasEnded reports whether the world of a generation has ended, or the job starts no more worlds.
+func (r *Rehearsal) HasEnded(generation uint64) bool {
+	if j := r.State.jobs.byGeneration[generation]; j != nil {
+		return j.isEnding()
 	}
-	return false
+	return r.State.byGeneration[generation] == nil
+}
+
+// Summary returns the summary of the job or the plain world of a generation; nil if there is none.
+func (r *Rehearsal) Summary(generation uint64) *musterv1.JobSummary {
+	return r.State.findByGeneration(AllRights(), generation).GetJob()
 }
 
 // Dates returns a time of the cluster clock for each begin time and each end of an allowance. Those

@@ -82,10 +82,35 @@ func (f forecasts) answer(trial *forecast.Trial, withAdvice bool) *musterv1.Fore
 		StartsNow: trial.ExpectedNs != 0 && trial.ExpectedNs-trial.NowNs < int64(atOnce),
 		Hosts:     strings.Join(trial.Hosts, ","),
 		Cut:       trial.Cut,
+		Note:      noteOnTrial(trial),
 		NowUnixMs: f.wallMs,
 	}
 	if withAdvice {
 		answer.ShorterLimitNs, answer.StartsIfPreemptible = trial.ShorterLimitNs, trial.StartsPreemptible
 	}
 	return answer
+}
+
+// noteOnTrial says why a job cannot run or has no forecast, with the reason that a submission would
+// get. It is empty for other jobs.
+func noteOnTrial(trial *forecast.Trial) string {
+	if note := whyRolesCannotRun(trial.Plan, trial.Roles); note != "" {
+		return note
+	}
+	isQueued := trial.Index >= 0
+	if isQueued {
+		if why, _ := trial.Plan.WhyImpossible(trial.Index); why != "" {
+			return cannotRun + why
+		}
+	}
+	const waits = "would wait, and its start cannot be forecast: "
+	switch {
+	case trial.Times != forecast.Times{} || trial.Cut:
+		return ""
+	case trial.Ended != nil:
+		return "would end before it starts: " + trial.Ended.Reason
+	case isQueued:
+		return waits + trial.Plan.Why(trial.Index)
+	}
+	return waits + "it " + trial.Job.GetReason()
 }

@@ -65,7 +65,11 @@ func (s *System) WhyJobCannotRun(name string, generation uint64) string {
 	if len(roles) == 0 {
 		return ""
 	}
-	plan := l.planner.latest() // only its hosts matter, so it need not be current
+	return whyRolesCannotRun(l.planner.latest(), roles) // only its hosts matter, so any plan will do
+}
+
+// whyRolesCannotRun returns a note on the first role that no host of a plan could run, or "".
+func whyRolesCannotRun(plan *scheduler.Result, roles []fsm.FutureRole) string {
 	for _, role := range roles {
 		why := plan.WhyRoleCannotRun(role)
 		if why == "" {

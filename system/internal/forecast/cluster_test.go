@@ -14,7 +14,11 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const gpusPerHost = 4
+const (
+	gpusPerHost = 4
+	// grace is the default time to stop, which the programs of a cluster use up.
+	grace = 30 * time.Second
+)
 
 // cluster is a real state and scheduler in virtual time. Its hosts answer real orders, so it shares
 // none of the shortcuts of a rehearsal. Each world completes at its limit, unless it is requeued.
@@ -32,7 +36,7 @@ func newCluster(t testing.TB, hosts int, settings *musterv1.Settings) *cluster {
 		Pool: fsmtest.NewPool(settings), t: t,
 		callers: map[string]*musterv1.Caller{}, starts: map[string][]int64{}, ends: map[int64][]string{},
 	}
-	c.OnStart = c.started
+	c.OnStart, c.StopTakes = c.started, grace
 	for i := range hosts {
 		c.AddHost(fmt.Sprint("host", i), fsmtest.GPUHost(gpusPerHost, gpusPerHost))
 	}

@@ -16,10 +16,13 @@
 //	           its limit; without similar jobs it uses its whole limit
 //	late       each job uses its whole limit, and all its requeues
 //
-// In both, a job completes when its time is over. A job without an assumed end runs for ever. A
-// start stays unknown if the run does not reach it: behind such a job, behind a hold, beyond the
-// Horizon, or after the run has used its budget. Time only moves forward, so the budget goes to the
-// jobs that start first.
+// In both, a job completes when its time is over, and a job without an assumed end runs for ever.
+// A job that is canceled, preempted or requeued keeps its hosts until its grace ends.
+//
+// A start stays unknown if the run does not reach it: behind a job that runs for ever, behind a
+// hold, beyond the Horizon, or after the run has used its budget. Time only moves forward, so the
+// budget goes to the jobs that start first. A run also ends soon after each job and each existing
+// world has its start, so that a long array does not delay the forecasts of all others.
 //
 // # Files
 //

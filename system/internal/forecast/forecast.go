@@ -71,6 +71,8 @@ type Forecast struct {
 	Cut bool
 	// Stays are those of the expected run: first those that have begun, and then by their starts.
 	Stays []Stay
+	// StaysUntilNs is 0 if Stays is complete. Otherwise it lacks those that begin after this time.
+	StaysUntilNs int64
 
 	expected, late *stays
 }
@@ -104,14 +106,18 @@ func Run(snapshot *Snapshot, pace func() error) (_ *Forecast, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Forecast{
+	f := &Forecast{
 		NowNs:    snapshot.nowNs,
 		Number:   snapshot.number,
 		Cut:      expected.isCut || late.isCut,
 		Stays:    expected.stays.all,
 		expected: expected.stays,
 		late:     late.stays,
-	}, nil
+	}
+	if !expected.isOver && expected.hasWaiting() {
+		f.StaysUntilNs = expected.nowNs
+	}
+	return f, nil
 }
 
 // runBoth makes the expected and the late run. It calls atPresent, which may be nil, when the

@@ -29,6 +29,7 @@ func TestRun_WithoutHistoryBothStartsUseTheLimits(t *testing.T) {
 	require.Equal(t, waits(150*minute, 150*minute), c.waits(f.Start(last)))
 	require.Equal(t, f.Start(last), f.StartOfPart("last"))
 	require.Zero(t, f.Start(running))
+	require.Zero(t, f.StaysUntilNs)
 
 	var bars []string
 	for _, stay := range f.Stays {
@@ -134,13 +135,55 @@ func TestRun_ObeysHoldsBeginTimesAndTheEndOfAnAllowance(t *testing.T) {
 	require.Equal(t, waits(130*minute, 130*minute), c.waits(f.Start(tooLate)), "with the allowance it would follow the first job")
 }
 
-func TestRun_AStopInProgressEndsAtOnce(t *testing.T) {
+func TestRun_AJobThatIsBeingStoppedKeepsItsHostsForItsGrace(t *testing.T) {
+	for name, stop := range map[string]func(*cluster){
+		"canceled": func(c *cluster) { c.Stop("slow") },
+		"preempted": func(c *cluster) {
+			c.submit(c.world("ann", spec("urgent", 2, hour)))
+		},
+	} {
+		c := newCluster(t, 1, nil)
+		c.StopTakes = hour
+		slow := spec("slow", 4, 0)
+		slow.Preemptible, slow.Priority, slow.Timeouts = true, -1, &musterv1.Timeouts{ProcTimeoutNs: int64(10 * minute)}
+		c.submit(c.world("ann", slow))
+		c.Run(hour)
+		next := func() *musterv1.Command { return c.world("ann", spec("next", 2, hour)) }
+		require.Equal(t, waits(10*minute, 10*minute), c.waits(c.try(next()).Times), "%s: the job would preempt", name)
+
+		stop(c)
+		c.Run(3 * minute)
+		require.Equal(t, waits(7*minute, 7*minute), c.waits(c.try(next()).Times), name)
+		generation := c.submit(next())
+		require.Equal(t, waits(7*minute, 7*minute), c.waits(c.forecast().Start(generation)), name)
+
+		c.Run(7*minute + time.Second)
+		require.Equal(t, waits(4*time.Second, 4*time.Second), c.waits(c.forecast().Start(generation)), "%s: the host is overdue", name)
+	}
+}
+
+func TestRun_ALongArrayIsOnlyPlayedAsFarAsJobsNeedIt(t *testing.T) {
 	c := newCluster(t, 1, nil)
-	c.StopTakes = 10 * time.Second
-	c.submit(c.world("ann", spec("running", 4, 0)))
-	next := c.submit(c.world("bob", spec("next", 4, hour)))
-	c.Stop("running")
-	require.Equal(t, waits(0, 0), c.waits(c.forecast().Start(next)))
+	sweep := c.submit(c.job("ann", array(spec("sweep", 4, 10*minute), 10_000, 0)))
+	c.submit(c.world("bob", spec("impossible", 5, hour)))
+	held := c.world("bob", spec("held", 1, hour))
+	held.GetUpsertWorld().Deferral = &musterv1.Deferral{Hold: &musterv1.Hold{}}
+	c.submit(held)
+
+	f := c.forecast()
+	require.False(t, f.Cut)
+	require.Equal(t, waits(10*minute, 10*minute), c.waits(f.Start(sweep)))
+	for _, w := range c.Result.Queue {
+		rec := w.Record()
+		require.Equal(t, rec.World != "impossible", f.Start(rec.Generation).LateNs != 0, rec.World)
+	}
+	require.Less(t, len(f.Stays), len(c.Result.Queue)+100, "the horizon has room for 2,016 tasks")
+	require.Equal(t, f.Stays[len(f.Stays)-1].StartNs, f.StaysUntilNs)
+
+	late := c.world("bob", spec("late", 4, hour))
+	late.GetUpsertWorld().Deferral = &musterv1.Deferral{BeginUnixMs: c.dateIn(30 * hour)}
+	generation := c.submit(late)
+	require.GreaterOrEqual(t, c.waits(c.forecast().Start(generation))[1], 30*hour)
 }
 
 func TestRun_AVictimThatSavesKeepsItsHostsForPreemptWait(t *testing.T) {
@@ -152,7 +195,7 @@ func TestRun_AVictimThatSavesKeepsItsHostsForPreemptWait(t *testing.T) {
 	urgent := c.submit(c.world("ann", spec("urgent", 4, hour)))
 
 	f := c.forecast()
-	wait := time.Duration(c.State.Settings().MinRunNs + c.State.Settings().PreemptWaitNs)
+	wait := time.Duration(c.State.Settings().MinRunNs+c.State.Settings().PreemptWaitNs) + grace
 	require.Equal(t, waits(wait, wait), c.waits(f.Start(urgent)))
 	stay, _ := f.Stay(generation)
 	require.Equal(t, f.Start(urgent).ExpectedNs, stay.EndNs)

@@ -19,8 +19,8 @@ import (
 
 var seeds = flag.Uint64("seeds", 60, "number of random pools")
 
-// TestRun_LateStartsComeTrue: if each job uses its whole limit and none arrives, each world starts
-// exactly at its late start. The cluster plans every second, as a leader does.
+// TestRun_LateStartsComeTrue: if each job uses its whole limit and grace, and none arrives, each
+// world starts exactly at its late start. The cluster plans every second, as a leader does.
 func TestRun_LateStartsComeTrue(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}

@@ -18,6 +18,9 @@ const (
 	// load the rehearsal comes in addition.
 	budgetOfRun   work = 2_200_000
 	budgetOfTrial work = budgetOfRun / 5
+	// A run that has all wanted starts goes on until it has done this much work, and more for each
+	// host. That serves the timeline, and the tasks of arrays that have no world yet.
+	spareWork, spareWorkOfHost work = 30_000, 2000
 	// workPerPace is the work between two calls of pace.
 	workPerPace work = 1000
 
@@ -39,10 +42,15 @@ type run struct {
 	fromNs, nowNs int64
 	// target is the generation of the submitted job, whose start ends the run; 0 without one.
 	target uint64
+	// wanted has the generations of the jobs and worlds that may still lack a start, in rising order.
+	// mayRun is the latest of them that was found to suit the hosts.
+	wanted []uint64
+	mayRun uint64
 
 	budget, spent, paced work
 	pace                 func() error
 	isCut                bool
+	isOver               bool // it has reached the horizon
 }
 
 // beginRun loads a rehearsal, and makes the decisions that are due at once. runTimes is nil for the
@@ -57,7 +65,7 @@ func beginRun(snapshot *Snapshot, runTimes runTimes, budget work, pace func() er
 	r := &run{
 		rehearsal: rehearsal,
 		pool:      scheduler.NewPool(),
-		stays:     newStays(snapshot, runTimes),
+		stays:     newStays(snapshot, runTimes, s.Settings()),
 		hosts:     len(everything.Hosts),
 		fromNs:    snapshot.nowNs,
 		nowNs:     snapshot.nowNs,
@@ -74,6 +82,14 @@ func beginRun(snapshot *Snapshot, runTimes runTimes, budget work, pace func() er
 	if !s.Schedules() || submitted.GetRefusal() != nil {
 		return r, nil
 	}
+	for generation, job := range rehearsal.Waiting() {
+		if r.target == 0 {
+			r.wanted = append(r.wanted, generation)
+		} else if job == r.target {
+			r.wanted = []uint64{job}
+		}
+	}
+	slices.Sort(r.wanted)
 	r.plan = snapshot.earlier
 	return r, r.decide(r.planAt(r.nowNs))
 }
@@ -90,6 +106,7 @@ func (r *run) finish() error {
 			err = r.pause()
 		}
 		if err != nil || !more {
+			r.isOver = true
 			return err
 		}
 	}
@@ -98,13 +115,59 @@ func (r *run) finish() error {
 
 // isOpen reports whether a start may still follow that the caller wants to know.
 func (r *run) isOpen() bool {
-	switch {
-	case r.plan == nil:
-		return false
-	case r.target != 0 && r.stays.startOf[r.target] != 0:
+	if !r.hasWaiting() {
 		return false
 	}
-	return len(r.plan.Queue) > 0 || r.rehearsal.HasWaiting()
+	hasSpareWork := r.target == 0 && r.spent < spareWork+spareWorkOfHost*work(r.hosts)
+	return hasSpareWork || r.lacksWantedStart()
+}
+
+// hasWaiting reports whether anything has yet to get hosts.
+func (r *run) hasWaiting() bool {
+	if r.plan == nil {
+		return false
+	}
+	for range r.rehearsal.Waiting() {
+		return true
+	}
+	return len(r.plan.Queue) > 0
+}
+
+// lacksWantedStart shortens wanted until its last job or world can still get its start. The latest
+// submission tends to start last, so most calls look at only one.
+func (r *run) lacksWantedStart() bool {
+	for ; len(r.wanted) > 0; r.wanted = r.wanted[:len(r.wanted)-1] {
+		generation := r.wanted[len(r.wanted)-1]
+		if r.stays.startOf[generation] != 0 || r.rehearsal.HasEnded(generation) {
+			continue
+		}
+		if generation == r.mayRun || !r.isImpossible(generation) {
+			r.mayRun = generation
+			return true
+		}
+	}
+	return false
+}
+
+// isImpossible reports whether a job or world is in the queue, and no host could ever run it.
+func (r *run) isImpossible(generation uint64) bool {
+	i := r.indexInQueue(generation)
+	if i < 0 {
+		return false
+	}
+	r.spent += workOfPlan + workOfPlanned*work(r.hosts+i)
+	why, _ := r.plan.WhyImpossible(i)
+	return why != ""
+}
+
+// indexInQueue returns where the latest plan has a world, or the first world of a job; else -1.
+func (r *run) indexInQueue(generation uint64) int {
+	for i := range r.plan.Queue {
+		if rec := r.plan.Queue[i].Record(); rec.Generation == generation || jobOf(rec) == generation {
+			return i
+		}
+	}
+	return -1
 }
 
 // planAt returns the plan for a time. It changes nothing, so it also serves to look ahead.

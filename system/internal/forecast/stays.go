@@ -37,10 +37,11 @@ type stays struct {
 	// differFromLimits is true if the history has ended a world before its limit would have.
 	differFromLimits bool
 
-	number   uint64   // of the snapshot
-	runTimes runTimes // nil for the late run
-	hasBegun bool     // the worlds of the snapshot have been observed
-	tenants  map[uint64]*tenant
+	number       uint64   // of the snapshot
+	runTimes     runTimes // nil for the late run
+	stopMarginNs int64
+	hasBegun     bool // the worlds of the snapshot have been observed
+	tenants      map[uint64]*tenant
 }
 
 // tenant is a world that has had hosts.
@@ -55,14 +56,15 @@ const (
 	forever = math.MaxInt64
 )
 
-func newStays(snapshot *Snapshot, runTimes runTimes) *stays {
+func newStays(snapshot *Snapshot, runTimes runTimes, settings *musterv1.Settings) *stays {
 	return &stays{
-		firstOf:     map[uint64]int{},
-		startOf:     map[uint64]int64{},
-		startOfName: map[string]int64{},
-		number:      snapshot.number,
-		runTimes:    runTimes,
-		tenants:     map[uint64]*tenant{},
+		firstOf:      map[uint64]int{},
+		startOf:      map[uint64]int64{},
+		startOfName:  map[string]int64{},
+		number:       snapshot.number,
+		runTimes:     runTimes,
+		stopMarginNs: settings.GetStopMarginNs(),
+		tenants:      map[uint64]*tenant{},
 	}
 }
 
@@ -91,7 +93,7 @@ func (s *stays) observe(generation uint64, w fsm.PoolWorld, nowNs int64) (endNs 
 		t.stay = len(s.all)
 		s.all = append(s.all, s.newStay(w, nowNs))
 	}
-	endNs, completes := s.endOf(w.Record, t.totalNs, nowNs)
+	endNs, completes := s.endOf(w, t.totalNs, nowNs)
 	s.all[t.stay].EndNs = endNs
 	if !completes {
 		endNs = 0
@@ -156,8 +158,15 @@ func (s *stays) totalOf(rec *musterv1.WorldRecord, nowNs int64) int64 {
 }
 
 // endOf returns when the present stay of a world ends, or 0 if that is unknown. completes is false
-// if the rules requeue the world at that time.
-func (s *stays) endOf(rec *musterv1.WorldRecord, totalNs, nowNs int64) (endNs int64, completes bool) {
+// if the rules act at that time, and requeue the world or give it up.
+func (s *stays) endOf(w fsm.PoolWorld, totalNs, nowNs int64) (endNs int64, completes bool) {
+	rec := w.Record
+	if rec.Stop != 0 {
+		if graceEndNs := w.GoneByNs - s.stopMarginNs; graceEndNs > nowNs {
+			return graceEndNs, true
+		}
+		return max(w.StopsByNs, nowNs), false // Its hosts are overdue.
+	}
 	if rec.RunningSinceNs == 0 {
 		return 0, false
 	}

@@ -9,6 +9,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/scheduler"
 )
 
 // Trial is the forecast for a job that has not been submitted.
@@ -27,13 +28,24 @@ type Trial struct {
 	// preemptible job.
 	ShorterLimitNs    int64
 	StartsPreemptible bool
+
+	// These tell why the job waits. They describe the moment after its submission.
+	Job   *musterv1.JobSummary
+	Roles []fsm.FutureRole  // those that wait for other jobs or roles
+	Plan  *scheduler.Result // nil if the cluster does not schedule
+	Index int               // of its first world in Plan.Queue, or -1
+	// Ended is its last summary, if it ends in the expected run before it has started.
+	Ended *musterv1.JobSummary
 }
 
 // Try is Run for a snapshot of TakeWith. It has a smaller budget, and ends when the job starts.
 func Try(snapshot *Snapshot, pace func() error) (_ *Trial, err error) {
 	defer keepPanic(&err)
 	t := &Trial{NowNs: snapshot.nowNs}
-	expected, late, err := runBoth(snapshot, budgetOfTrial, pace, t.advise)
+	expected, late, err := runBoth(snapshot, budgetOfTrial, pace, func(r *run) error {
+		t.notePresent(r)
+		return t.advise(r)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -42,11 +54,23 @@ func Try(snapshot *Snapshot, pace func() error) (_ *Trial, err error) {
 	}
 	t.Times = Times{ExpectedNs: expected.stays.startOf[expected.target], LateNs: late.stays.startOf[late.target]}
 	t.Cut = expected.isCut || late.isCut
+	if t.ExpectedNs == 0 && expected.rehearsal.HasEnded(expected.target) {
+		t.Ended = expected.rehearsal.Summary(expected.target)
+	}
 	t.Hosts = late.hostsOfTarget()
 	if len(t.Hosts) == 0 {
 		t.Hosts = expected.hostsOfTarget()
 	}
 	return t, nil
+}
+
+// notePresent keeps what the cluster would know about the job at once.
+func (t *Trial) notePresent(r *run) {
+	t.Job, t.Plan, t.Index = r.rehearsal.Summary(r.target), r.plan, -1
+	if r.plan != nil {
+		t.Roles = r.rehearsal.State.UnstartedRoles(t.Job.GetJob(), r.target)
+		t.Index = r.indexInQueue(r.target)
+	}
 }
 
 // withoutContent returns a copy of a submission, which may be nil, without the parts that the

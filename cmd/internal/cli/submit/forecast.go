@@ -16,6 +16,7 @@ import (
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/rpcstatus"
 )
 
 // A submission and a dry run both tell the user when the job starts. That is only a note on stderr,
@@ -70,6 +71,8 @@ func (r Request) noteWhatIf(c *base.Globals, cmd *cobra.Command, cluster *client
 	case base.DetailOf(err).GetCode() == musterv1.Detail_CODE_SPEC_DIFFERS:
 		// The request lacks its environment, so even an equal job differs.
 		parse.Warn(log, "a job with this name exists already, so nothing new would be started")
+	case isRefused(err):
+		parse.Warn(log, "a submission would be refused: "+render.OneLine(client.RefusalOf(err).Message))
 	case err != nil:
 		parse.Warn(log, render.OneLine(err.Error()))
 	case answer != nil:
@@ -77,6 +80,12 @@ func (r Request) noteWhatIf(c *base.Globals, cmd *cobra.Command, cluster *client
 			fmt.Fprintln(log, "muster:", note)
 		}
 	}
+}
+
+// isRefused reports whether the cluster has refused a request for good, and was not just busy.
+func isRefused(err error) bool {
+	refusal := client.RefusalOf(err)
+	return refusal != nil && !rpcstatus.Transient(rpcstatus.Error(refusal))
 }
 
 // noteStart tells the user when a job that must wait will start, if that is known.

@@ -153,3 +153,53 @@ func TestForecastJob_AnswersAsASubmissionWould(t *testing.T) {
 		require.Equal(t, map[string]int{"waits": 1}, lateStarts(t, root), "nothing was created")
 	})
 }
+
+func TestForecastJob_SaysWhyAJobHasNoStart(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		ann := c.ClientAs(c.Identity("ann", Operator, "red"), "ann")
+		JoinGPUHost(t, c, "a")
+		submit(t, ann, "endless", 1)
+		submit(t, ann, "ends", 1, limited(time.Hour))
+		world := func(gpus uint32, change func(*musterv1.UpsertWorldRequest)) *musterv1.ForecastJobRequest {
+			q := job("new", gpus)
+			change(q)
+			return &musterv1.ForecastJobRequest{Submission: &musterv1.ForecastJobRequest_World{World: q}}
+		}
+		plain := func(*musterv1.UpsertWorldRequest) {}
+		eightOnOneHost := func(q *musterv1.UpsertWorldRequest) { q.Spec.Resources.Gpus = proto.Uint32(8) }
+		deferred := func(d *musterv1.Deferral) *musterv1.ForecastJobRequest {
+			return world(1, func(q *musterv1.UpsertWorldRequest) { q.Deferral = d })
+		}
+		dependent := func(d *musterv1.Dependency, change func(*musterv1.UpsertWorldRequest)) *musterv1.ForecastJobRequest {
+			role := job("", 1)
+			change(role)
+			spec := &musterv1.JobSpec{Job: "new", Roles: []*musterv1.RoleSpec{{Name: "main", World: role.Spec}}, After: []*musterv1.Dependency{d}}
+			return &musterv1.ForecastJobRequest{Submission: &musterv1.ForecastJobRequest_Job{Job: &musterv1.SubmitJobRequest{Spec: spec}}}
+		}
+		const (
+			cannotRun = `^cannot run on the present hosts: no host has 8 GPUs; it would fit with --gpus 4$`
+			waits     = `^would wait, and its start cannot be forecast: `
+		)
+		for _, test := range []struct {
+			q    *musterv1.ForecastJobRequest
+			note string
+		}{
+			{world(3, plain), `^$`},
+			{world(4, plain), waits + `.*GPUs`},
+			{world(1, eightOnOneHost), cannotRun},
+			{dependent(&musterv1.Dependency{Name: "ends"}, eightOnOneHost), cannotRun},
+			{deferred(&musterv1.Deferral{Hold: &musterv1.Hold{}}), waits + `it is held by ann until it is released$`},
+			{deferred(&musterv1.Deferral{BeginUnixMs: time.Now().AddDate(0, 0, 20).UnixMilli()}), waits + `it waits for its begin time`},
+			{dependent(&musterv1.Dependency{Name: "endless"}, plain), waits + `it waits for .*endless`},
+			{dependent(&musterv1.Dependency{Name: "ends", OnlyFailure: true}, plain), `^would end before it starts: .*ends`},
+		} {
+			answer, err := ann.Cluster().ForecastJob(Soon(t), test.q)
+			require.NoError(t, err)
+			require.Regexp(t, test.note, answer.Note)
+		}
+
+		setTeam(t, c.Client(), "red", &musterv1.TeamLimits{MaxGpus: proto.Uint32(3)})
+		_, err := ann.Cluster().ForecastJob(Soon(t), world(4, func(q *musterv1.UpsertWorldRequest) { q.Numbered = true }))
+		require.Regexp(t, `^the job could never start: it needs 4 GPUs`, client.RefusalOf(err).GetMessage())
+	})
+}

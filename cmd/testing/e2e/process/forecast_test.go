@@ -55,7 +55,8 @@ func TestForecast_CommandsTellWhenJobsStart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "job.yaml")
 	require.NoError(t, os.WriteFile(file, []byte(`roles: {a: {time: 5h, command: ["true"]}, b: {time: 5h, command: ["true"]}}`), 0o600))
 	notesMatch(`muster: the job would start `+about, "submit", "--dry-run", "-f", file)
-	notesMatch(`warning: .*nowhere`, "submit", "--dry-run", "--after", "nowhere", "--", "true")
+	notesMatch(`muster: the job cannot run on the present hosts: .*GPU`, "submit", "--dry-run", "--gpus", "8", "--", "true")
+	notesMatch(`warning: a submission would be refused: .*nowhere`, "submit", "--dry-run", "--after", "nowhere", "--", "true")
 	notesMatch(`exists already`, "submit", "--dry-run", "--name", "first", "--time", "1h", "--", "sleep", "600")
 	require.Len(t, strings.Split(strings.TrimSpace(c.must("jobs", "-o", "csv")), "\n"), 4, "a dry run creates no job")
 
