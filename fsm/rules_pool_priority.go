@@ -114,7 +114,11 @@ func (s *State) prioritizeJob(j *job, q *musterv1.SetPriorityRequest) *musterv1.
 	}
 	// A task may have a priority of its own, even if the spec of the job has not changed.
 	for _, w := range j.worlds() {
-		s.noteAllowanceOfWorld(w, q.Priority)
+		if s.entry.rights.IsAdmin() { // the job decides, though the request may raise one of its worlds
+			s.setRestsOnAllowance(w, j.rec.PriorityByAllowance)
+		} else {
+			s.noteAllowanceOfWorld(w, q.Priority)
+		}
 		s.setPriority(w, q.Priority)
 	}
 	s.noteOrderOfTasks(j.roles[0]) // an array has only this role
@@ -156,13 +160,16 @@ func (s *State) prioritizeWorld(w *world, q *musterv1.SetPriorityRequest) *muste
 // noteAllowanceOfWorld is called before a request sets the priority of w. It notes whether that
 // priority will rest on an allowance.
 func (s *State) noteAllowanceOfWorld(w *world, priority int32) {
-	rests := s.restsOnAllowanceAfter(w.rec.PriorityByAllowance, w.rec.Spec.Priority, priority)
+	s.setRestsOnAllowance(w, s.restsOnAllowanceAfter(w.rec.PriorityByAllowance, w.rec.Spec.Priority, priority))
+}
+
+func (s *State) setRestsOnAllowance(w *world, rests bool) {
 	if rests != w.rec.PriorityByAllowance {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.PriorityByAllowance = rests })
 	}
 }
 
-// noteAllowanceOfJob is the same for the future worlds of j.
+// noteAllowanceOfJob is noteAllowanceOfWorld for the future worlds of j.
 func (s *State) noteAllowanceOfJob(j *job, priority int32) {
 	rests := slices.ContainsFunc(j.roles, func(r *role) bool {
 		return s.restsOnAllowanceAfter(j.rec.PriorityByAllowance, r.spec().World.Priority, priority)

@@ -37,7 +37,7 @@ import (
 // gives task 7 priority 20. At noon the running tasks keep 10, task 7 keeps 20, and all others
 // get 0.
 //
-// Scripts: team_allow.txt and team_allow_jobs.txt.
+// Scripts: team_allow.txt, team_allow_jobs.txt and team_allow_lowered.txt.
 
 // maxUserAllowances bounds the allowances of one team.
 const maxUserAllowances = 64
@@ -252,10 +252,14 @@ func (s *State) priorityToRepeat(team, owner string, chosen int32) int32 {
 }
 
 // restsOnAllowanceAfter returns the field priority_by_allowance after the caller has set a
-// priority. restsNow is its present value. A priority from an administrator outlasts any allowance.
+// priority. restsNow is its present value. A priority from an administrator outlasts any allowance,
+// unless it only lowers one that rests on it: a demotion must not leave the job better off.
 func (s *State) restsOnAllowanceAfter(restsNow bool, present, set int32) bool {
+	if s.entry.rights.IsAdmin() {
+		return restsNow && set < present
+	}
 	needsAllowance := set > max(present, 0)
-	return !s.entry.rights.IsAdmin() && (restsNow || needsAllowance)
+	return restsNow || needsAllowance
 }
 
 // withdrawAllowedPriorities lowers the priorities that allowances no longer cover.
