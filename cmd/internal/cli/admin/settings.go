@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -72,8 +74,35 @@ names the hosts that a change has not reached.`,
 				for _, warning := range warningsOfMissedHosts(ctx, cluster, req, answer.GetSettings()) {
 					c.Warn(warning)
 				}
+				if warning := warningOfDefaultPartition(ctx, cluster, req, answer.GetSettings()); warning != "" {
+					c.Warn(warning)
+				}
 				return err
 			})
 		},
 	}
+}
+
+// These are slurm.PartitionLabel and slurm.DefaultPartition, which this package may not import.
+const (
+	partitionLabel = "partition"
+	anyPartition   = "all"
+)
+
+// warningOfDefaultPartition returns a warning if a request has set a default partition that no host
+// has, and otherwise "". That is no error, since the hosts may join later.
+func warningOfDefaultPartition(ctx context.Context, cluster *client.Cluster, req *musterv1.SetRequest, present *musterv1.Settings) string {
+	wasSet := slices.ContainsFunc(req.GetChanges(), func(c *musterv1.SettingChange) bool { return c.GetName() == "default-partition" })
+	partition := present.GetDefaultPartition()
+	if !wasSet || partition == "" || partition == anyPartition {
+		return ""
+	}
+	pool, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Labels: []*musterv1.Label{{Key: partitionLabel, Value: partition}}})
+	switch {
+	case err != nil:
+		return fmt.Sprintf("cannot tell whether a host has the partition %s: %v; see 'muster sinfo'", partition, err)
+	case len(pool.GetHosts()) == 0:
+		return fmt.Sprintf("no host has the label %s=%s, so jobs cannot use that default; see 'muster sinfo'", partitionLabel, partition)
+	}
+	return ""
 }
