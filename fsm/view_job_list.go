@@ -241,7 +241,7 @@ func (s *State) listWorldOrTask(r Rights, l *JobList, generation uint64) {
 	}
 	array := rec.Replica.Generation
 	s.listJobOrPast(r, l, array)
-	if _, isListed := l.latest[array]; isListed {
+	if v := l.latest[array]; v != nil && !v.Redacted { // other teams may not see the index
 		task := &musterv1.ListJobsResponse_Task{Generation: generation, Array: array, Index: rec.Replica.Number}
 		l.tasks = append(l.tasks, task)
 		l.bytes += proto.Size(task)

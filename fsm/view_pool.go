@@ -245,10 +245,11 @@ func (s *State) RolesAfterLoss(generation uint64) (roles []FutureRole) {
 	return roles
 }
 
-// UnstartedRoles returns the roles of a job that wait for the end of other jobs or roles.
+// UnstartedRoles returns the roles of a job that wait for the end of other jobs or roles. The name
+// may be empty, as in a redacted summary.
 func (s *State) UnstartedRoles(name string, generation uint64) (roles []FutureRole) {
-	j := s.job(name)
-	if j == nil || j.rec.Generation != generation || j.isEnding() {
+	j := s.jobs.byGeneration[generation]
+	if j == nil || (name != "" && name != j.name()) || j.isEnding() {
 		return nil
 	}
 	for _, r := range j.roles {

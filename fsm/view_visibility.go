@@ -34,12 +34,13 @@ func (s *State) ShowsPoolTo(r Rights) bool {
 // be a message, which then needs an entry of its own.
 var visibleFields = map[protoreflect.FullName][]protoreflect.Name{
 	"muster.v1.JobSummary": {
-		"generation", "kind", "owner", "submitter", "team", "status", "parts", "only_history",
+		"generation", "kind", "owner", "submitter", "team", "status", "failure", "parts", "only_history",
 		"ranks", "gpus", "bill", "batch", "possible_partitions", "hosts", "latest_run",
 		"submitted_unix_ms", "started_unix_ms", "ended_unix_ms", "ran_ns", "time_limit_ns",
-		"starts_by_unix_ms", "forecast", "obstacle", "shortage", "awaits_maintenance",
+		"starts_by_unix_ms", "forecast", "obstacle", "shortage", "awaits_maintenance", "trouble",
 	},
 	"muster.v1.JobSummary.Parts": {"waiting", "running", "completed", "failed", "stopped"},
+	"muster.v1.Trouble":          {"kind"},
 	"muster.v1.BatchRecord":      {"partition", "cpus", "rank_milli_cpus", "rank_memory_bytes"},
 	"muster.v1.LatestRun":        {"status", "started_unix_ms", "ran_ns", "time_limit_ns", "hosts", "host_count"},
 	"muster.v1.Bill":             {"roles", "requested"},
@@ -68,13 +69,33 @@ func Redact[M proto.Message](row M) M {
 	}
 	switch v := kept.Interface().(type) {
 	case *musterv1.JobSummary:
-		if v.Status == musterv1.Status_STATUS_PENDING {
-			v.Reason = kindOfWait(v.Obstacle, v.Shortage)
-		}
+		redactState(v)
 	case *musterv1.QueuedWorld:
 		v.Why = kindOfWait(v.Obstacle, v.Shortage)
 	}
 	return kept.Interface().(M)
+}
+
+// DoesNotFit is the reason that other teams see for a job that cannot start.
+const DoesNotFit = "does not fit the present hosts or limits"
+
+// redactState keeps only as much of a failure or of trouble as Slurm's commands show as the state
+// of a job, such as TIMEOUT, or as its reason for waiting.
+func redactState(v *musterv1.JobSummary) {
+	if v.Failure == musterv1.Failure_FAILURE_SIGNAL { // both are FAILED
+		v.Failure = musterv1.Failure_FAILURE_EXIT
+	}
+	if v.Trouble.GetKind() != musterv1.Trouble_KIND_CANNOT_START {
+		v.Trouble = nil
+	}
+	isHeld := v.Obstacle == musterv1.JobSummary_OBSTACLE_HELD_BY_USER || v.Obstacle == musterv1.JobSummary_OBSTACLE_HELD_BY_ADMIN
+	switch {
+	case v.Status != musterv1.Status_STATUS_PENDING:
+	case v.Trouble != nil && !isHeld:
+		v.Reason = DoesNotFit
+	default:
+		v.Reason = kindOfWait(v.Obstacle, v.Shortage)
+	}
 }
 
 // keepVisibleFields returns a new message with the visible fields of m.

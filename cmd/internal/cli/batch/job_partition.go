@@ -120,21 +120,33 @@ func setPartitions(rows []*jobRow, hosts hostGroup) {
 	}
 	ofUnplaced := joinPossible(slices.Collect(maps.Values(partitionOf)))
 	for _, r := range rows {
-		if r.hosts == nil {
+		switch {
+		case r.hosts != nil:
+			r.foundPartition = r.partitionOfHosts(partitionOf)
+		case r.state == statePending:
+			r.foundPartition = cmp.Or(joinPossible(r.job.PossiblePartitions), ofUnplaced)
+		case r.job.Redacted && r.hasCutHosts(): // no details can name the others
+			r.foundPartition = hiddenText
+		default:
 			r.foundPartition = ofUnplaced
-			if r.state == statePending {
-				r.foundPartition = cmp.Or(joinPossible(r.job.PossiblePartitions), ofUnplaced)
-			}
-			continue
 		}
-		var own []string
-		for _, name := range r.hosts {
-			if partition, isKnown := partitionOf[name]; isKnown {
-				own = append(own, partition)
-			}
+		if r.job.Redacted && r.foundPartition == "" { // the caller sees no host
+			r.foundPartition = hiddenText
 		}
-		r.foundPartition = joinDistinct(own)
 	}
+}
+
+// partitionOfHosts returns the partitions of the hosts of a row, given those of the visible hosts.
+func (r *jobRow) partitionOfHosts(partitionOf map[string]string) string {
+	var own []string
+	for _, name := range r.hosts {
+		if partition, isKnown := partitionOf[name]; isKnown {
+			own = append(own, partition)
+		} else if r.job.Redacted {
+			own = append(own, hiddenText)
+		}
+	}
+	return joinDistinct(own)
 }
 
 // joinPossible returns the partition of a job that may get hosts in any of some partitions.

@@ -10,14 +10,15 @@ import (
 // teams. The cluster sends only a redacted summary of such a job, so its rows have no details, and
 // match no filter on a name, an account or a QOS. No command that changes jobs asks for them.
 
-// hiddenText stands for the name, the account and the QOS of such a job.
+// hiddenText stands for the name, the account and the QOS of such a job, and for the partition of a
+// host that the caller does not see.
 const hiddenText = "(hidden)"
 
 // markHidden completes the row of a job of another team.
 func (r *jobRow) markHidden() {
 	r.record = proto.CloneOf(r.record)
 	r.record.Name, r.record.Account, r.record.Qos = new(hiddenText), new(hiddenText), new(hiddenText)
-	if r.state.hasEnded() { // the cause is hidden, so the usual guess would be made up
+	if r.state == stateFailed { // the cause is hidden, so the usual guess would be made up
 		r.reason, r.code = reasonNone, 0
 	}
 }

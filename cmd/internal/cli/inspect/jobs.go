@@ -3,11 +3,14 @@ package inspect
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
@@ -27,6 +30,8 @@ type jobsFlags struct {
 	statuses, labels []string
 	since            string
 	all, watch       bool
+	// ofOtherTeams has the numbers of redacted jobs among the arguments. No pattern matches those.
+	ofOtherTeams []uint64
 }
 
 func NewJobs(c *base.Globals) *cobra.Command {
@@ -56,7 +61,7 @@ restarting, are slow, or cannot start.
 				if err := f.addPatterns(ctx, cluster, args); err != nil {
 					return err
 				}
-				answer, err := cluster.ListJobs(ctx, f.request)
+				answer, err := f.list(ctx, cluster)
 				switch {
 				case err != nil:
 					return lookup.IfTooOld(err, "'muster world list' and 'muster job list'")
@@ -84,6 +89,12 @@ restarting, are slow, or cannot start.
 func (f *jobsFlags) addPatterns(ctx context.Context, cluster *client.Cluster, args []string) error {
 	for _, arg := range args {
 		pattern, err := lookup.FullName(ctx, cluster, arg)
+		if lookup.IsNotFound(err) {
+			if number := numberOfRedactedJob(ctx, cluster, arg); number != 0 {
+				f.ofOtherTeams = append(f.ofOtherTeams, number)
+				continue
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -93,6 +104,40 @@ func (f *jobsFlags) addPatterns(ctx context.Context, cluster *client.Cluster, ar
 		}
 	}
 	return nil
+}
+
+// numberOfRedactedJob returns 0 unless an argument is the number of another team's job that the
+// setting visibility shows.
+func numberOfRedactedJob(ctx context.Context, cluster *client.Cluster, arg string) uint64 {
+	number, err := strconv.ParseUint(arg, 10, 64)
+	if err != nil {
+		return 0
+	}
+	req := &musterv1.ListJobsRequest{Generations: []uint64{number}, WithPool: true, EndedWithinNs: math.MaxInt64}
+	found, _ := cluster.ListJobs(ctx, req) // After a failure, the caller reports its own error.
+	if !slices.ContainsFunc(found.GetJobs(), func(job *musterv1.JobSummary) bool { return job.Redacted && job.Generation == number }) {
+		return 0
+	}
+	return number
+}
+
+// list reads the jobs that the flags and the arguments select.
+func (f *jobsFlags) list(ctx context.Context, cluster *client.Cluster) (*musterv1.ListJobsResponse, error) {
+	if len(f.ofOtherTeams) == 0 {
+		return cluster.ListJobs(ctx, f.request)
+	}
+	byNumber := proto.CloneOf(f.request)
+	byNumber.Patterns, byNumber.Generations = nil, f.ofOtherTeams
+	others, err := cluster.ListJobs(ctx, byNumber)
+	if err != nil || len(f.request.Patterns) == 0 {
+		return others, err
+	}
+	named, err := cluster.ListJobs(ctx, f.request)
+	if err != nil {
+		return nil, err
+	}
+	named.Jobs = append(named.Jobs, others.Jobs...)
+	return named, nil
 }
 
 // jobOfPart returns the job of a task or a replica, and "" for any other argument.
@@ -159,7 +204,7 @@ func (f *jobsFlags) follow(c *base.Globals, cmd *cobra.Command, cluster *client.
 		case <-time.After(jobsPause):
 		}
 		warning := time.AfterFunc(c.Timeout, func() { parse.Warn(cmd.ErrOrStderr(), "the list is outdated: the cluster does not answer") })
-		next, err := cluster.ListJobs(ctx, f.request)
+		next, err := f.list(ctx, cluster)
 		answer = next
 		hasWarned := !warning.Stop()
 		if hasWarned {

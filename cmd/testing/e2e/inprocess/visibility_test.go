@@ -181,6 +181,18 @@ func TestVisibility_ListingsHaveAllJobs(t *testing.T) {
 	})
 }
 
+func TestVisibility_HidesTheIndexesOfTasks(t *testing.T) {
+	withVisibleScene(t, func(t *testing.T, s *visibleScene) {
+		q := &musterv1.ListJobsRequest{WithPool: true, Generations: []uint64{s.c.World(planted + "sweep-1").Generation}}
+		own, err := s.ann.Cluster().ListJobs(Soon(t), q)
+		require.NoError(t, err)
+		require.Len(t, own.Tasks, 1)
+		other, err := s.eve.ListJobs(Soon(t), q)
+		require.NoError(t, err)
+		require.Empty(t, other.Tasks)
+	})
+}
+
 func TestVisibility_OnlyOnRequestAndWithTheSetting(t *testing.T) {
 	withVisibleScene(t, func(t *testing.T, s *visibleScene) {
 		requireSeesNone := func(withPool bool) {
