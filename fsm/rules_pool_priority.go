@@ -114,7 +114,7 @@ func (s *State) prioritizeJob(j *job, q *musterv1.SetPriorityRequest) *musterv1.
 	}
 	// A task may have a priority of its own, even if the spec of the job has not changed.
 	for _, w := range j.worlds() {
-		if s.entry.rights.IsAdmin() { // the job decides, though the request may raise one of its worlds
+		if s.entry.rights.IsAdmin() { // the change counts for the job as a whole
 			s.setRestsOnAllowance(w, j.rec.PriorityByAllowance)
 		} else {
 			s.noteAllowanceOfWorld(w, q.Priority)
