@@ -205,7 +205,7 @@ func (d *drawing) addRow(row *musterv1.Timeline_Row, bars *jobBars) {
 // addStay adds a stay of some height to the bars of a row.
 func (d *drawing) addStay(bars *jobBars, stay forecast.Stay, height int64) {
 	e := d.extentOf(stay, height)
-	if e.from >= e.to {
+	if e.isEmpty() {
 		return
 	}
 	label := &musterv1.TimelineBar{}
@@ -214,7 +214,7 @@ func (d *drawing) addStay(bars *jobBars, stay forecast.Stay, height int64) {
 	}
 	if !d.isHidden(stay) {
 		rec := stay.Record
-		label.Job, label.IsJob = cmp.Or(rec.Replica.GetJob(), rec.World), rec.Replica != nil
+		label.Job, label.IsJob = jobNameOf(stay), rec.Replica != nil
 		label.Generation, label.Owner, label.IsOwn = stay.Job, rec.Owner, d.isOwn(stay)
 		label.StartUnixMs = d.unixMs(stay.StartNs)
 		if stay.EndNs != 0 {
@@ -241,32 +241,43 @@ func roomOfStay(stay forecast.Stay) (room fsm.Room) {
 
 // drawOwnJobs adds a row for each of the caller's jobs. Those that have yet to start come first.
 func (d *drawing) drawOwnJobs() {
-	rows := map[uint64]*jobBars{}
-	countsSlots := map[uint64]bool{}
+	visible := map[uint64][]forecast.Stay{}
 	var expected, running []uint64
 	for _, stay := range d.stays {
-		if !d.isOwn(stay) {
+		if !d.isOwn(stay) || d.extentOf(stay, roomOfStay(stay).Slots).isEmpty() {
 			continue
 		}
-		room := roomOfStay(stay)
-		if rows[stay.Job] == nil {
-			rows[stay.Job], countsSlots[stay.Job] = &jobBars{}, room.GPUs == 0
-			if stay.Runs {
-				running = append(running, stay.Job)
-			} else {
-				expected = append(expected, stay.Job)
-			}
+		switch {
+		case visible[stay.Job] != nil:
+		case stay.Runs:
+			running = append(running, stay.Job)
+		default:
+			expected = append(expected, stay.Job)
 		}
-		d.addStay(rows[stay.Job], stay, amountOf(room, countsSlots[stay.Job]))
+		visible[stay.Job] = append(visible[stay.Job], stay)
 	}
-	jobs := slices.DeleteFunc(slices.Concat(expected, running), func(job uint64) bool { return rows[job].isEmpty() })
+	jobs := slices.Concat(expected, running)
 	d.Cut = len(jobs) > maxOwnRows
 	for _, job := range jobs[:min(len(jobs), maxOwnRows)] {
-		row := &musterv1.Timeline_Row{Kind: musterv1.Timeline_Row_KIND_OWN_JOB, CountsSlots: countsSlots[job]}
-		rows[job].flatten()
-		d.addRow(row, rows[job])
-		row.Name = row.Bars[0].Job
+		d.addOwnRow(visible[job])
 	}
+}
+
+// addOwnRow adds the row of a job that has some visible stays. The row counts slots if any of them
+// has no GPUs, since that one would otherwise have no height.
+func (d *drawing) addOwnRow(stays []forecast.Stay) {
+	row := &musterv1.Timeline_Row{Kind: musterv1.Timeline_Row_KIND_OWN_JOB, Name: jobNameOf(stays[0])}
+	row.CountsSlots = slices.ContainsFunc(stays, func(stay forecast.Stay) bool { return roomOfStay(stay).GPUs == 0 })
+	bars := &jobBars{}
+	for _, stay := range stays {
+		d.addStay(bars, stay, amountOf(roomOfStay(stay), row.CountsSlots))
+	}
+	bars.flatten()
+	d.addRow(row, bars)
+}
+
+func jobNameOf(stay forecast.Stay) string {
+	return cmp.Or(stay.Record.Replica.GetJob(), stay.Record.World)
 }
 
 func amountOf(room fsm.Room, countsSlots bool) int64 {

@@ -23,6 +23,8 @@ import (
 // extent is some GPUs or slots, from one column up to another.
 type extent struct{ from, to, height int }
 
+func (e extent) isEmpty() bool { return e.from >= e.to || e.height <= 0 }
+
 // bar returns a copy of label that has the extent.
 func (e extent) bar(label *musterv1.TimelineBar, bottom int) *musterv1.TimelineBar {
 	bar := proto.CloneOf(label)

@@ -1,8 +1,10 @@
 package system
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -116,4 +118,68 @@ func TestTimeline_SumsUpALargePool(t *testing.T) {
 	require.Equal(t, []string{" 0-60 0-2000", " 60-120 0-4"}, barsOf(rows[maxTeamRows+1]))
 	require.Equal(t, []string{" 180-240 0-4"}, barsOf(rows[maxTeamRows+2]))
 	require.Less(t, proto.Size(timeline), 1000)
+}
+
+func TestTimeline_DrawsAllRolesOfAnOwnJob(t *testing.T) {
+	t.Parallel()
+	for _, gpuRoleEnd := range []time.Duration{1, 2 * time.Minute} { // within a column, and beyond
+		d := drawingOf(maxHostRows + 1)
+		for _, rec := range []*musterv1.WorldRecord{d.stay(1, 0, 4, 10, 10), d.stay(1, 0, 0, 12, 200)} {
+			rec.Owner, rec.Replica = "", &musterv1.Replica{Job: "roles"}
+		}
+		d.stays[0].StartNs -= int64(time.Second)
+		d.stays[0].EndNs = d.stays[0].StartNs + int64(gpuRoleEnd)
+		row := d.draw(minuteColumns).Rows[0]
+		require.Equal(t, "roles", row.Name)
+		require.True(t, row.CountsSlots)
+		require.Equal(t, []string{fmt.Sprintf("roles %d-200 0-1", 12-int(gpuRoleEnd.Minutes()))}, barsOf(row))
+	}
+}
+
+// addRandomStays adds stays of any length and size, which may lie beyond the span or exceed a host.
+func (d *drawing) addRandomStays(random *rand.Rand) {
+	anyNs := func() int64 { return random.Int64N(int64(time.Second) << random.IntN(21)) }
+	for range random.IntN(12) {
+		job := 1 + random.Uint64N(8)
+		rec := d.stay(job, random.IntN(len(d.hosts)), random.IntN(3), 0, 0)
+		if job%2 == 0 {
+			rec.Owner = ""
+		}
+		if job%3 != 0 {
+			rec.Replica = &musterv1.Replica{Job: rec.World}
+		}
+		stay := &d.stays[len(d.stays)-1]
+		stay.Runs, stay.StartNs = random.IntN(2) == 0, anyNs()
+		if stay.Runs {
+			stay.StartNs = -stay.StartNs
+		}
+		if random.IntN(5) > 0 {
+			stay.EndNs = stay.StartNs + anyNs()
+		}
+	}
+}
+
+func TestTimeline_DrawsAnyStays(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(1000) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		d := drawingOf([]int{2, maxHostRows + 1}[seed%2])
+		d.addRandomStays(random)
+		isDrawn := map[uint64]*profile{}
+		for _, row := range d.draw(time.Duration(random.IntN(30)) * time.Hour).Rows {
+			require.True(t, len(row.Bars) > 0 || len(d.hosts) <= maxHostRows, "seed %d: only a host's row may be empty", seed)
+			for _, bar := range row.Bars {
+				isInside := bar.Left+bar.Width <= timelineColumns && bar.Bottom+bar.Height <= row.Size
+				require.True(t, isInside && bar.Width > 0 && bar.Height > 0, "seed %d: %v", seed, bar)
+				isDrawn[bar.Generation] = cmp.Or(isDrawn[bar.Generation], &profile{})
+				isDrawn[bar.Generation].add(extent{int(bar.Left), int(bar.Left + bar.Width), 1})
+			}
+		}
+		for _, stay := range d.stays {
+			if e := d.extentOf(stay, 1); d.isOwn(stay) && !e.isEmpty() {
+				require.NotNil(t, isDrawn[stay.Job], "seed %d", seed)
+				require.Positive(t, slices.Min(isDrawn[stay.Job][e.from:e.to]), "seed %d: job %d has a gap", seed, stay.Job)
+			}
+		}
+	}
 }
