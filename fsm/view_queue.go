@@ -15,7 +15,8 @@ import (
 // Only some waiting tasks of an array have a world. Each waiting task counts in one row:
 //
 //   - A task with a hold or a begin time counts in the deferred row for that obstacle. A task
-//     without a world has the deferral of its array.
+//     without a world has the deferral of its array. The array's dependencies come after a hold,
+//     but before a begin time.
 //   - All others count in the array's row in the queue. If the array has no task in the queue
 //     because of its limit, they get a deferred row instead.
 //
@@ -35,6 +36,9 @@ type QueueOverview struct {
 	// QueuedTasks has the number of tasks for which an array's row in the queue stands, by the
 	// generation of the array.
 	QueuedTasks map[uint64]uint32
+	// StartOf has, for each deferred row of tasks, the generation of the world or array whose next
+	// start is that of the row. It is 0 if there is none.
+	StartOf map[*musterv1.QueuedWorld]uint64
 }
 
 // overviewReader collects a QueueOverview for one caller.
@@ -50,6 +54,7 @@ type overviewReader struct {
 func (read StepReader) QueueOverview(r Rights, q *musterv1.QueueRequest) (QueueOverview, error) {
 	o := &overviewReader{rights: r, names: slices.Sorted(slices.Values(q.GetWorlds())), gpus: map[string]uint32{}}
 	o.Holders, o.QueuedTasks = &musterv1.GPUHolders{}, map[uint64]uint32{}
+	o.StartOf = map[*musterv1.QueuedWorld]uint64{}
 	collectWorlds := func(s *State) []uint64 {
 		o.showsPool = q.GetWithPool() && s.ShowsPoolTo(r)
 		return s.generations.Keys()
@@ -91,13 +96,14 @@ func (o *overviewReader) visitWorld(s *State, generation uint64) (cost int) {
 	}
 	row := &musterv1.QueuedWorld{World: rec.World, Generation: generation, JobGeneration: rec.Replica.GetGeneration()}
 	row.Slots, row.Gpus = sizeOfSpec(rec.Spec)
-	o.addDeferred(s, row, rec, rec.Deferral, isSeen)
+	o.describeDeferred(s, row, rec, rec.Deferral)
+	o.addDeferred(row, rec, isSeen)
 	return summaryCost
 }
 
 func (o *overviewReader) visitJob(s *State, generation uint64) (cost int) {
 	j := s.jobs.byGeneration[generation]
-	if j == nil || j.hasEnded() || (!j.isArray() && j.rec.Deferral == nil) {
+	if j == nil || j.hasEnded() || (!j.isArray() && j.rec.Deferral == nil && !j.awaitsOthers()) {
 		return scanCost
 	}
 	isSeen := o.rights.seesJob(j.rec.Team, generation)
@@ -125,16 +131,17 @@ func (o *overviewReader) selects(name string, isSeen bool) bool {
 
 // deferredTasks is the tasks of an array that have the same obstacle.
 type deferredTasks struct {
-	deferral *musterv1.Deferral // that of the first
+	deferral *musterv1.Deferral // that of the first; nil if they wait for dependencies
+	first    uint64             // the generation of the first; 0 if none has a world
 	count    uint32
 }
 
 // groupWaitingTasks divides the waiting tasks of an array among its rows.
 func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
-	add := func(d *musterv1.Deferral, count uint32) {
+	add := func(d *musterv1.Deferral, generation uint64, count uint32) {
 		i := slices.IndexFunc(groups, func(g deferredTasks) bool { return ObstacleOf(g.deferral) == ObstacleOf(d) })
 		if i < 0 {
-			i, groups = len(groups), append(groups, deferredTasks{deferral: d})
+			i, groups = len(groups), append(groups, deferredTasks{deferral: d, first: generation})
 		}
 		groups[i].count += count
 	}
@@ -145,7 +152,7 @@ func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
 		case MayAskForHosts(w.rec) && len(w.vacant) > 0:
 			queued++
 		case w.isDeferredAndWaits() && (d.Hold != nil || d.BeginUnixMs != 0):
-			add(d, 1)
+			add(d, w.rec.Generation, 1)
 		default:
 			continue
 		}
@@ -153,25 +160,41 @@ func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
 	}
 	switch {
 	case others == 0:
-	case j.rec.Deferral != nil:
-		add(j.rec.Deferral, others)
+	case j.rec.Deferral != nil || j.awaitsOthers():
+		add(deferralOfRow(j), 0, others)
 	case queued > 0:
 		queued += others
-	case !j.awaitsOthers() && j.rec.Spec.Array.GetAtOnce() > 0:
-		add(&musterv1.Deferral{ByArray: true}, others)
+	case j.rec.Spec.Array.GetAtOnce() > 0:
+		add(&musterv1.Deferral{ByArray: true}, 0, others)
 	}
 	return groups, queued
 }
 
+// deferralOfRow returns the deferral of a job; nil if its dependencies are the first obstacle.
+func deferralOfRow(j *job) *musterv1.Deferral {
+	if j.awaitsOthers() {
+		return j.deferralThatKeepsBack()
+	}
+	return j.rec.Deferral
+}
+
 func (o *overviewReader) addDeferredTasks(s *State, j *job, groups []deferredTasks, isSeen bool) {
+	rowsThatMayStart := min(int(o.QueuedTasks[j.rec.Generation]), 1)
+	for _, g := range groups {
+		if g.deferral.GetHold() == nil {
+			rowsThatMayStart++
+		}
+	}
 	for _, g := range groups {
 		row := rowOfJob(j)
 		row.Array, row.WaitingTasks = j.name(), g.count
 		row.Slots, row.Gpus = sizeOfSpec(j.roles[0].spec().World)
-		o.addDeferred(s, row, j.asWorld(), g.deferral, isSeen)
-		if row.Obstacle == musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT { // this leaves a redacted copy alone
-			row.Why = "its array runs at most " + plural(j.rec.Spec.Array.AtOnce, "task") + " at once"
+		o.describeDeferredJob(s, row, j, g.deferral)
+		startOf := g.first
+		if rowsThatMayStart == 1 { // the next task of the array is not in another row
+			startOf = j.rec.Generation
 		}
+		o.StartOf[o.addDeferred(row, j.asWorld(), isSeen)] = startOf
 	}
 }
 
@@ -185,7 +208,8 @@ func (o *overviewReader) addDeferredRoles(s *State, j *job, isSeen bool) {
 		row.Gpus += waiting * gpus
 	}
 	if row.Slots > 0 {
-		o.addDeferred(s, row, j.asWorld(), j.rec.Deferral, isSeen)
+		o.describeDeferredJob(s, row, j, deferralOfRow(j))
+		o.addDeferred(row, j.asWorld(), isSeen)
 	}
 }
 
@@ -193,16 +217,32 @@ func rowOfJob(j *job) *musterv1.QueuedWorld {
 	return &musterv1.QueuedWorld{World: j.name(), Generation: j.rec.Generation, JobGeneration: j.rec.Generation, IsJob: true}
 }
 
-// addDeferred completes a row from the record of its world or job, and adds it.
-func (o *overviewReader) addDeferred(
-	s *State, row *musterv1.QueuedWorld, rec *musterv1.WorldRecord, d *musterv1.Deferral, isSeen bool,
-) {
-	row.Owner, row.Team, row.Obstacle = rec.Owner, rec.Team, ObstacleOf(d)
-	row.Why = s.describeDeferredRow(d, o.rights.PermitPrivate("read", rec) == nil)
+// addDeferred completes a row from the record of its world or job. It adds and returns the row that
+// the caller may see.
+func (o *overviewReader) addDeferred(row *musterv1.QueuedWorld, rec *musterv1.WorldRecord, isSeen bool) *musterv1.QueuedWorld {
+	row.Owner, row.Team = rec.Owner, rec.Team
 	if !isSeen {
 		row = Redact(row)
 	}
 	o.Deferred = append(o.Deferred, row)
+	return row
+}
+
+// describeDeferred gives a row its obstacle and its reason.
+func (o *overviewReader) describeDeferred(s *State, row *musterv1.QueuedWorld, rec *musterv1.WorldRecord, d *musterv1.Deferral) {
+	row.Obstacle, row.Why = ObstacleOf(d), s.describeDeferredRow(d, o.rights.PermitPrivate("read", rec) == nil)
+}
+
+// describeDeferredJob is describeDeferred for parts of a job. d is nil if they await dependencies.
+func (o *overviewReader) describeDeferredJob(s *State, row *musterv1.QueuedWorld, j *job, d *musterv1.Deferral) {
+	if d == nil {
+		row.Obstacle, row.Why = musterv1.JobSummary_OBSTACLE_DEPENDENCY, j.rec.Condition.Reason
+		return
+	}
+	o.describeDeferred(s, row, j.asWorld(), d)
+	if row.Obstacle == musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT {
+		row.Why = "its array runs at most " + plural(j.rec.Spec.Array.GetAtOnce(), "task") + " at once"
+	}
 }
 
 // describeDeferredRow is describeDeferral with the reason of a hold, or the begin time.

@@ -142,7 +142,10 @@ func (l *leadership) noteOnWait(generation uint64, ofState string) string {
 	if shortage, _ := plan.Shortage(i); shortage == musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE {
 		return ofState // it says what is out of service
 	}
-	return ofState + "; " + plan.Why(i)
+	if plan.HasHostsOutOfService(i) { // only the state's note counts them
+		return ofState + "; " + plan.Why(i)
+	}
+	return "waits for hosts: " + plan.Why(i)
 }
 
 // CheckTimeLimit refuses a longer time limit that would delay a reservation, unless an

@@ -47,7 +47,7 @@ func TestListing_CostsLittleForEachWaitingJob(t *testing.T) {
 	p := longQueue(t, jobs)
 	locks := 0
 	p.term.duringRead = func() { locks++ }
-	require.Equal(t, "0 of 8 GPUs are free", p.listPage(t.Context(), "").Jobs[jobs].Reason)
+	require.Equal(t, "8 GPUs are needed, and none is free", p.listPage(t.Context(), "").Jobs[jobs].Reason)
 	require.Less(t, locks, 10)
 	require.Less(t, testing.AllocsPerRun(3, func() { p.listPage(t.Context(), "") }), 4.0*jobs)
 }
@@ -69,7 +69,7 @@ func TestListing_OfOneJobVisitsNoOther(t *testing.T) {
 	job := &musterv1.JobSummary{Generation: p.State.Generation("w10")}
 	p.term.sys.ExplainJobs(t.Context(), map[uint64]*musterv1.JobSummary{job.Generation: job})
 	p.term.sys.MarkTrouble(job)
-	require.Equal(t, "0 of 8 GPUs are free", job.Reason)
+	require.Equal(t, "8 GPUs are needed, and none is free", job.Reason)
 	require.Contains(t, p.term.sys.ExplainQueue(t.Context(), job.Generation), "number 10 of 20")
 }
 

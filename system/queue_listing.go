@@ -105,19 +105,22 @@ func (l *queueListing) answer(ctx context.Context, from int, known forecasts) (*
 	if l.q.GetForecast() {
 		r.ForecastStatus = known.status()
 		for _, row := range slices.Concat(r.Worlds, r.Deferred) {
-			row.Forecast = forecastOfRow(row, known)
+			row.Forecast = forecastOfRow(row, overview, known)
 		}
 	}
 	return r, nil
 }
 
-// forecastOfRow returns the forecast of a row's world. A held row has none, although other tasks of
-// its array may have one.
-func forecastOfRow(row *musterv1.QueuedWorld, known forecasts) *musterv1.Forecast {
+// forecastOfRow returns the forecast of a row's world, or of the first of its tasks. A held row has
+// none, although other tasks of its array may have one.
+func forecastOfRow(row *musterv1.QueuedWorld, overview fsm.QueueOverview, known forecasts) *musterv1.Forecast {
 	switch row.Obstacle {
 	case musterv1.JobSummary_OBSTACLE_HELD_BY_USER, musterv1.JobSummary_OBSTACLE_HELD_BY_ADMIN:
 		return nil
 	default:
+		if generation, isOfTasks := overview.StartOf[row]; isOfTasks {
+			return known.of(generation)
+		}
 		return known.of(row.Generation)
 	}
 }

@@ -39,7 +39,7 @@ func TestGang_WaitsUntilAllFit(t *testing.T) {
 	p.pair("job", 2, gpus(1))
 	require.Equal(t, []string{"job-0", "job-1"}, p.queue())
 	for _, world := range p.queue() {
-		p.waits(world, "2 replicas start together: 3 of 4 GPUs are free; reserved")
+		p.waits(world, "2 replicas start together: 4 GPUs are needed, and 3 are free; reserved")
 		require.Equal(t, time.Hour+stopTime, p.startsIn(world))
 		require.Equal(t, musterv1.Status_STATUS_PENDING, p.World(world).Record.Condition.Status)
 	}

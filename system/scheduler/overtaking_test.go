@@ -114,7 +114,7 @@ func TestQuota_PassesAReservationWithoutATimeUntilPromotion(t *testing.T) {
 	require.True(t, p.Runs("preempts"))
 	p.Run(time.Hour)
 	p.create("waits", 1, gpus(1), team("audio"))
-	p.waits("waits", "0 of 1 GPU is free; the capacity of jobs that it may preempt is reserved for an earlier job")
+	p.waits("waits", "1 GPU is needed, and none is free; the capacity of jobs that it may preempt is reserved for an earlier job")
 }
 
 func TestWithoutGPUs_LeavesHalfOfTheShareIfAllHostsHaveGPUs(t *testing.T) {

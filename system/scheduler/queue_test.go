@@ -78,7 +78,7 @@ func TestBackfill_StartsWorldsThatEndInTime(t *testing.T) {
 	p := newPool(t).hosts(4, 4, "a")
 	p.create("runs", 2, limit(time.Hour))
 	p.create("big", 4, gpus(1))
-	p.waits("big", "2 of 4 GPUs are free; reserved")
+	p.waits("big", "4 GPUs are needed, and 2 are free; reserved")
 	require.Equal(t, time.Hour+stopTime, p.startsIn("big"))
 
 	p.create("endless", 1)
@@ -139,7 +139,7 @@ func TestReservation_HoldsNoSlotsBesideTheGPU(t *testing.T) {
 		p.create("runs", 1, gpus(1), limit(d))
 		p.create("next", 1, gpus(1))
 		p.Run(reserveAfter)
-		p.waits("next", "0 of 1 GPU is free; reserved")
+		p.waits("next", "1 GPU is needed, and none is free; reserved")
 		p.create("plain", 3)
 		p.has("plain", "a:3")
 	}

@@ -15,9 +15,9 @@ import (
 // applies is the explanation:
 //
 //  1. Too few hosts are idle, for a world that needs whole hosts or all their memory.
-//  2. The hosts together have too little of some resources: "1 of 4 GPUs is free".
+//  2. The hosts together have too little of some resources: "1 of 4 CPUs is free".
 //  3. A resource is spread over too many hosts. For example, three hosts have 3 free GPUs each, and
-//     one rank needs 4. To say "0 of 4 GPUs are free" would be false.
+//     one rank needs 4. To say that none is free would be false.
 //  4. Each resource would suffice, but not on the same hosts.
 //
 // A world with the label `same` that passes step 2 is described for its best group of hosts.
@@ -257,12 +257,8 @@ func (c *census) describeAllMemory() string {
 
 func (c *census) describeResources() string {
 	total, need := c.total(), c.need()
-	if short := lacking(total, need); len(short) > 0 {
-		// More of the resource on other hosts would not help a single place.
-		isSpread := c.places == 1 && c.size == c.ranks && c.most(short[0], nil) < short[0].in(total)
-		if !isSpread {
-			return printShares(total, need, c.isIdle) + prefixed(" on the hosts", c.printScope(short...))
-		}
+	if short := lacking(total, need); len(short) > 0 && !c.isSpread(short[0]) {
+		return printShares(total, need, c.isIdle) + prefixed(" on the hosts", c.printScope(short...))
 	}
 	needed := lacking(fsm.Room{}, need)
 	if needed[0] != slotResource {
@@ -279,6 +275,26 @@ func (c *census) describeResources() string {
 		}
 	}
 	return ""
+}
+
+// isSpread reports whether the total of a resource would understate its shortage. That is so if
+// some of it would stay unused even after the missing places had got the rest that they need.
+func (c *census) isSpread(r resource) bool {
+	if c.places*c.size != c.ranks { // smaller places may use the remainders
+		return false
+	}
+	remainders := 0
+	for _, s := range c.hosts {
+		places := c.placesOn(s, []resource{r})
+		if r.in(s.room) == int64(places)*c.perPlace(r) {
+			continue
+		}
+		if c.isOnePerHost && places > 0 {
+			return true
+		}
+		remainders++
+	}
+	return remainders > c.places-c.countPlaces(r)
 }
 
 // describeSpread explains that too few hosts have enough of a resource.
@@ -385,9 +401,25 @@ func lacking(room, need fsm.Room) (short []resource) {
 	return short
 }
 
-// printShares compares some room with a need that it does not cover, as in "2 of 4 GPUs are free".
+// printShares compares some room with a need that it does not cover, as in "2 of 4 CPUs are free".
+// Free GPUs have other words, since the first line of a queue counts those of the pool that way.
 func printShares(room, need fsm.Room, isIdle bool) string {
 	short := lacking(room, need)
+	if isIdle || short[0] != gpuResource {
+		return printSharesOf(short, room, need, isIdle)
+	}
+	needed := "1 GPU is"
+	if need.GPUs > 1 {
+		needed = gpuResource.print(need.GPUs) + " are"
+	}
+	text := fmt.Sprintf("%s needed, and %s free", needed, printCount(int(room.GPUs), "is", "are"))
+	if len(short) > 1 {
+		text += "; " + printSharesOf(short[1:], room, need, isIdle)
+	}
+	return text
+}
+
+func printSharesOf(short []resource, room, need fsm.Room, isIdle bool) string {
 	first := short[0]
 	isSingular := first == memoryResource || first.number(first.in(room)) == "1" || first.number(first.in(need)) == "1"
 	verb := "are"

@@ -41,12 +41,12 @@ func TestShortage_NamesTheResource(t *testing.T) {
 		ranks int
 		asks  []option
 	}{
-		{"0 of 1 GPU is free", []used{{4, 1, 1}}, 1, []option{gpus(1), cpus(1), gibibytes(1)}},
-		{"3 of 4 GPUs are free", []used{{gpus: 1}}, 1, []option{gpus(4)}},
+		{"1 GPU is needed, and none is free", []used{{4, 1, 1}}, 1, []option{gpus(1), cpus(1), gibibytes(1)}},
+		{"4 GPUs are needed, and 3 are free", []used{{gpus: 1}}, 1, []option{gpus(4)}},
 		{"1.5 of 4 CPUs are free", []used{{1, 14.5, 1}}, 2, []option{gpus(1), cpus(2), gibibytes(1)}},
 		{"4 GiB of 8 GiB of memory is free", []used{{1, 1, 60}}, 1, []option{gpus(1), cpus(1), gibibytes(8)}},
-		{"1 of 2 GPUs and 0 of 8 CPUs are free", []used{{3, 16, 1}}, 2, []option{gpus(1), cpus(4)}},
-		{"0 of 1 GPU is free on the hosts that could run it", []used{{gpus: 4}, {}}, 1, []option{gpus(1), on("id=0")}},
+		{"2 GPUs are needed, and 1 is free; 0 of 8 CPUs are free", []used{{3, 16, 1}}, 2, []option{gpus(1), cpus(4)}},
+		{"1 GPU is needed, and none is free on the hosts that could run it", []used{{gpus: 4}, {}}, 1, []option{gpus(1), on("id=0")}},
 		{"it needs 4 GPUs on one host; the most on any host is 3, of 9 that are free", oneGPUEach, 1, []option{gpus(4)}},
 		{"it needs 4 GPUs on one host; the most on any host is 3, of 9 that are free", oneGPUEach, 4, []option{gpus(1), perHost(4)}},
 		{
@@ -56,6 +56,15 @@ func TestShortage_NamesTheResource(t *testing.T) {
 		{
 			"it needs 2 GPUs on one host for each of 4 ranks; the hosts have 9 GPUs free, which is enough for only 3",
 			oneGPUEach, 4, []option{gpus(2)},
+		},
+		{
+			"it needs 2 GPUs on one host for each of 5 ranks; the hosts have 9 GPUs free, which is enough for only 3",
+			oneGPUEach, 5, []option{gpus(2)},
+		},
+		{"8 GPUs are needed, and 6 are free", []used{{gpus: 1}, {gpus: 1}}, 4, []option{gpus(2)}},
+		{
+			"it needs 1 GPU on each of 3 hosts; the hosts have 2 GPUs free, which is enough for only 1",
+			[]used{{gpus: 4}, {gpus: 4}, {gpus: 2}}, 3, []option{gpus(1), perHost(1), distinct},
 		},
 		{
 			"it needs 1 GPU on each of 2 hosts; the hosts have 4 GPUs free, which is enough for only 1",
@@ -70,7 +79,7 @@ func TestShortage_NamesTheResource(t *testing.T) {
 			[]used{{4, 1, 1}, {1, 14, 1}}, 1, []option{gpus(1), cpus(8)},
 		},
 		{
-			"it needs hosts with the same value of rack; in the best such group, 5 of 6 GPUs are free",
+			"it needs hosts with the same value of rack; in the best such group, 6 GPUs are needed, and 5 are free",
 			[]used{{gpus: 4}, {}, {gpus: 3}, {}}, 6, []option{gpus(1), same("rack")},
 		},
 		{"it needs 2 whole hosts, and 1 is idle", []used{{gpus: 1}, {}}, 8, []option{gpus(1), whole}},

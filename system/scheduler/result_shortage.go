@@ -92,3 +92,11 @@ func shortageOf(l fsm.Limit) musterv1.JobSummary_Shortage {
 	}
 	return musterv1.JobSummary_SHORTAGE_TEAM_SLOTS
 }
+
+// HasHostsOutOfService reports whether some hosts that could run the world at an index of the queue
+// are out of service for now.
+func (r *Result) HasHostsOutOfService(i int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.pass.outOfService(r.Queue[i].world) != ""
+}

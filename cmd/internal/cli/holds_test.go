@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -158,6 +159,44 @@ func TestSqueue_ShowsTheLateStart(t *testing.T) {
 	jobs, err := p.cluster.ListJobs(t.Context(), &musterv1.ListJobsRequest{})
 	require.NoError(t, err)
 	assert.Len(t, jobs.Jobs, 4)
+}
+
+func TestSqueue_ShowsTheStartOfEachTask(t *testing.T) {
+	p := newPartitionedPool(t)
+	t.Setenv("SLURM_TIME_FORMAT", "%s")
+	const wholeHost = "-J whole -w c1 -c 8 "
+	p.sbatch(t, wholeHost+"-t 60")
+	p.awaitLive(t, "whole")
+	began := time.Now().Unix()
+	startsIn := func(line string, hours ...int64) {
+		t.Helper()
+		require.EventuallyWithT(t, func(c *assert.CollectT) {
+			_, out, _ := p.run(t, "", line)
+			var got []int64
+			for _, match := range regexp.MustCompile(`StartTime=(\d+)`).FindAllStringSubmatch(out, -1) {
+				seconds, _ := strconv.ParseInt(match[1], 10, 64)
+				got = append(got, (seconds-began+1800)/3600)
+			}
+			assert.Equal(c, hours, got, line)
+		}, need.Patience, 10*time.Millisecond)
+	}
+	const squeue = "squeue -h -Si -o StartTime=%S -j "
+
+	delayed := p.sbatch(t, wholeHost+"-t 60 --begin now+10minutes")
+	startsIn(squeue+delayed, 1) // the host is taken at its begin time
+	p.must(t, "scancel "+delayed)
+
+	array := p.sbatch(t, wholeHost+"-t 120 -a 0-3")
+	startsIn(squeue+array, 1)
+	startsIn(squeue+array+" -r", 1, 3, 5, 7)
+	startsIn("scontrol show job "+array+"_3", 7)
+	p.must(t, "scontrol update JobId="+array+"_1 StartTime=now+3days")
+	startsIn(squeue+array+"_1", 72)
+	startsIn(squeue+array+"_[2-3]", 3)
+	p.must(t, "scancel "+array)
+
+	throttled := p.sbatch(t, wholeHost+"-t 120 -a 0-3%1")
+	startsIn("scontrol show job "+throttled+"_2", 5) // it has no world
 }
 
 func TestDefaultPartition_AppliesWithoutTheOption(t *testing.T) {

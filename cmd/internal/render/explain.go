@@ -26,7 +26,7 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 	} else {
 		e.world()
 		e.why()
-		forecastLine(t, r.GetForecast(), r.GetNowUnixMs())
+		forecastLine(t, "", WithBegin(r.GetForecast(), r.GetWorld().GetDeferral().GetBeginUnixMs()), r.GetNowUnixMs())
 		if slow := r.GetWorld().GetSlow(); slow != nil {
 			e.Line("slow: %s", OneLine(slow.Text))
 		}

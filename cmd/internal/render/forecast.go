@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -21,15 +23,39 @@ func StartText(forecast *musterv1.Forecast, startsByUnixMs, nowUnixMs int64) str
 	if startsByUnixMs != 0 {
 		aboutMs = min(aboutMs, startsByUnixMs) // the reservation may be newer than the forecast
 	}
-	return joinGiven(", ",
-		textIf(aboutMs != 0, "about "+clockText(aboutMs, now)),
-		textIf(startsByUnixMs != 0, "by "+clockText(startsByUnixMs, now)))
+	about := textIf(aboutMs != 0, clockText(aboutMs, now))
+	by := textIf(startsByUnixMs != 0, clockText(startsByUnixMs, now))
+	return joinGiven(", ", textIf(about != "" && about != by, "about "+about), textIf(by != "", "by "+by))
 }
 
 // StartClause is StartText with a verb, such as "starts about 14:10".
 func StartClause(forecast *musterv1.Forecast, startsByUnixMs, nowUnixMs int64) string {
 	text := StartText(forecast, startsByUnixMs, nowUnixMs)
 	return textIf(text != "", "starts "+text)
+}
+
+// nextPartText returns the subject of "starts" for a job of which some parts have started already,
+// such as "next task ". It is empty for any other job.
+func nextPartText(isArray bool, started, waiting uint32) string {
+	switch {
+	case started == 0 || waiting == 0:
+		return ""
+	case isArray:
+		return "next task "
+	}
+	return "next replica "
+}
+
+// WithBegin returns the forecast for a job with a begin time, which may be 0. It drops a late start
+// that is just the begin time, since that one does not depend on other jobs.
+func WithBegin(forecast *musterv1.Forecast, beginUnixMs int64) *musterv1.Forecast {
+	const slack = time.Minute // the leader converts between its clocks, and its timers can be late
+	if lateMs := forecast.GetLateUnixMs(); lateMs == 0 || lateMs > beginUnixMs+slack.Milliseconds() {
+		return forecast
+	}
+	forecast = proto.CloneOf(forecast)
+	forecast.LateUnixMs = 0
+	return forecast
 }
 
 // clockText returns a start in UTC, rounded up to a minute: "14:20". It adds the date if the start
@@ -61,10 +87,11 @@ func forecastText(forecast *musterv1.Forecast, nowUnixMs int64) string {
 	return text
 }
 
-// forecastLine writes the line of `muster explain` on a job's start, if that is known.
-func forecastLine(t *Buffer, forecast *musterv1.Forecast, nowUnixMs int64) {
+// forecastLine writes the line of `muster explain` on a job's start, if that is known. subject is
+// empty, or a result of nextPartText.
+func forecastLine(t *Buffer, subject string, forecast *musterv1.Forecast, nowUnixMs int64) {
 	if text := forecastText(forecast, nowUnixMs); text != "" {
-		t.Line("starts: %s", text)
+		t.Line("%sstarts: %s", subject, text)
 	}
 }
 
@@ -73,8 +100,8 @@ func ScoreText(status *musterv1.ForecastStatus) string {
 	if status.GetScored() == 0 {
 		return ""
 	}
-	text := fmt.Sprintf("Of the last %s, %d came within a factor of two of the real wait",
-		Plural(status.Scored, "forecast"), status.Near)
+	text := fmt.Sprintf("%d of %s came within a factor of two, or ten minutes, of the real wait",
+		status.Near, Plural(status.Scored, "recent forecast"))
 	if status.ShowsLate {
 		text += ", so these times assume that all jobs use their whole time limit"
 	}

@@ -20,7 +20,7 @@ func TestForecast_IsNeverWordedAsAPromise(t *testing.T) {
 	require.Equal(t, "by 16:00", inUTC(StartText(nil, at(16), now)))
 	require.Equal(t, "starts about 14:00", inUTC(StartClause(forecast, 0, now)))
 	require.Equal(t, "about 14:00, by 16:00", inUTC(StartText(forecast, at(16), now)))
-	require.Equal(t, "about 13:00, by 13:00", inUTC(StartText(forecast, at(13), now)))
+	require.Equal(t, "by 13:00", inUTC(StartText(forecast, at(13), now)))
 
 	require.Equal(t, "about 14:00; about 2026-03-02 02:00 if all jobs use their whole time limit", inUTC(forecastText(forecast, now)))
 	forecast.LateUnixMs, forecast.AgeNs = at(13), int64(3*time.Minute)

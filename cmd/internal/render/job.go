@@ -202,7 +202,13 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 	if reason := reasonOrLimit(c, job.GetTrouble(), worlds...); reason != "" {
 		t.Line("why: %s", OneLine(reason))
 	}
-	forecastLine(t, job.GetForecast(), answer.GetNowUnixMs())
+	var started, waiting uint32
+	for _, role := range job.GetRoles() {
+		started += role.Running + role.Completed + role.Failed
+		waiting += role.Waiting
+	}
+	forecast := WithBegin(job.GetForecast(), job.GetDeferral().GetBeginUnixMs())
+	forecastLine(t, nextPartText(job.GetIsArray(), started, waiting), forecast, answer.GetNowUnixMs())
 	if cause := jobCauseText(job); cause != "" {
 		t.Line("first cause: %s", cause)
 		t.WriteString(LastLines(job.GetFirstCause().GetExit()))

@@ -54,7 +54,9 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
 		text = joinGiven("; ", text, textIf(job.Pull != nil, job.Reason)) // Reason describes the pull of an image.
 	}
-	return joinGiven("; ", StartClause(job.Forecast, job.StartsByUnixMs, nowUnixMs), withTrouble(job, text),
+	p, start := job.Parts, StartClause(job.Forecast, job.StartsByUnixMs, nowUnixMs)
+	subject := nextPartText(job.Kind == musterv1.JobSummary_KIND_ARRAY, p.GetRunning()+p.GetCompleted()+p.GetFailed(), p.GetWaiting())
+	return joinGiven("; ", textIf(start != "", subject+start), withTrouble(job, text),
 		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
 }
 

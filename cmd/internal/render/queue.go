@@ -98,7 +98,7 @@ func queueNotes(queue *musterv1.QueueResponse, isFiltered bool) string {
 		notes = append(notes, fmt.Sprintf("Of the held or delayed jobs, %d are not listed; see `muster jobs`.", more))
 	}
 	hasForecast := func(w *musterv1.QueuedWorld) bool { return w.GetForecast() != nil }
-	if slices.ContainsFunc(queue.GetWorlds(), hasForecast) {
+	if slices.ContainsFunc(slices.Concat(queue.GetWorlds(), queue.GetDeferred()), hasForecast) {
 		notes = append(notes, ScoreText(queue.GetForecastStatus()))
 	}
 	return joinGiven("\n", notes...)

@@ -25,8 +25,8 @@ func NewQueue(c *base.Globals) *cobra.Command {
 then by age. If any team has limits, the recent usage of teams and their users takes precedence over
 age.
 
-The first line lists the users who have GPUs. Jobs that are held, wait for their begin time, or have
-reached the limit of their array come last, without a position.
+The first line lists the users who have GPUs. Jobs that are held, wait for their begin time or for
+other jobs, or have reached the limit of their array come last, without a position.
 
 In STARTS, "about" is a forecast (UTC), and not a promise. "by" is the latest start of a job with a
 reservation. A job further back in the queue can start first, as long as it does not delay that

@@ -39,6 +39,8 @@ type jobQuery struct {
 	forecasts    bool // waiting rows need their late start
 	wholeArrays  bool // an array is one row, unless an id names elements
 
+	unfoldsArrays bool // each waiting element is shown in a row of its own
+
 	showsPartitions bool    // rows need the partitions of their hosts
 	sparesUnplaced  bool    // a filter omits a job that may yet run in another partition
 	spared          *jobRow // the last such job

@@ -42,6 +42,8 @@ type jobRow struct {
 
 	deferral  *musterv1.Deferral // the hold and the begin time; see job_waiting.go
 	lateStart time.Time          // of a waiting row, if the query has asked for it and it is known
+	// taskStarts has the starts of single elements of a waiting row, as far as they were read.
+	taskStarts map[uint32]time.Time
 
 	now, start, end time.Time // start and end are zero until they have happened
 	elapsed, limit  time.Duration
@@ -137,6 +139,7 @@ func eachRow(rows []*jobRow, staysFolded func(*jobRow) bool) iter.Seq[*jobRow] {
 			for i := range r.indexes {
 				element := *r
 				element.indexes = r.indexes[i : i+1]
+				element.lateStart = r.taskStarts[r.indexes[i]]
 				if !yield(&element) {
 					return
 				}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -17,11 +18,12 @@ import (
 //
 //	the job                 its reason                  its start time
 //	is held                 JobHeldUser, JobHeldAdmin   its begin time, if any
-//	awaits a dependency     Dependency                  its begin time, or else its late start
-//	has a begin time        BeginTime                   its begin time
-//	is in the queue         see whyPending              its late start
+//	awaits a dependency     Dependency                  its late start, or else its begin time
+//	has a begin time        BeginTime                   its late start, or else its begin time
+//	is in the queue         see whyPending              that of its reservation, or its late start
 //
 // The late start is the leader's forecast for the case that every job uses its whole time limit.
+// A row of several elements shows the first of their starts.
 
 func (r *jobRow) isHeld() bool     { return r.deferral.GetHold() != nil }
 func (r *jobRow) begin() time.Time { return timeOfMs(r.deferral.GetBeginUnixMs()) }
@@ -66,40 +68,109 @@ func (r *jobRow) eligible() time.Time {
 
 func (r *jobRow) expectedStart() time.Time {
 	switch {
+	case r.state != statePending:
+		return r.start
 	case r.isDeferred():
-		return r.begin()
-	case r.state == statePending:
-		return cmp.Or(r.lateStart, timeOfMs(r.job.StartsByUnixMs))
+		return cmp.Or(r.lateStart, r.begin())
+	case r.hasAllWaitingParts():
+		return cmp.Or(timeOfMs(r.job.StartsByUnixMs), r.lateStart)
 	}
-	return r.start
+	return r.lateStart
+}
+
+// hasAllWaitingParts reports whether the next start of the job is that of a waiting row.
+func (r *jobRow) hasAllWaitingParts() bool {
+	return r.indexes == nil || len(r.indexes) >= int(r.job.Parts.GetWaiting())
 }
 
 // readLateStarts asks for the forecasts of the waiting rows. It makes no call if there are none, so
-// a script that polls a running job costs the leader no forecast. After a failure, the rows keep
+// a script that polls a running job costs the leader no forecast. After a failure, whole jobs keep
 // the times of their reservations.
 func (q *jobQuery) readLateStarts(ctx context.Context, cluster *client.Cluster, rows []*jobRow) {
-	waiting := map[uint64][]*jobRow{}
+	jobs := map[uint64]*jobRow{}
+	var tasks []*jobRow
 	for _, r := range rows {
-		if r.state == statePending && !r.isDeferred() {
-			waiting[r.job.Generation] = append(waiting[r.job.Generation], r)
+		if r.state != statePending || r.isHeld() {
+			continue
+		}
+		if r.hasAllWaitingParts() {
+			jobs[r.job.Generation] = r
+		}
+		if !r.hasAllWaitingParts() || (q.unfoldsArrays && len(r.indexes) > 1) {
+			tasks = append(tasks, r)
 		}
 	}
-	if len(waiting) == 0 {
+	readStartsOfTasks(ctx, cluster, tasks[:min(len(tasks), maxRowsOfTasks)])
+	if len(jobs) == 0 {
 		return
 	}
 	req := &musterv1.ListJobsRequest{Brief: true, Forecast: true, WithPool: q.withPool}
-	if len(waiting) <= idsPerRequest {
-		req.Generations = slices.Sorted(maps.Keys(waiting))
+	if len(jobs) <= idsPerRequest {
+		req.Generations = slices.Sorted(maps.Keys(jobs))
 	}
 	if isUnderstood, _ := cluster.Understands(ctx, req); !isUnderstood {
 		return
 	}
 	listing, _ := cluster.ListJobs(ctx, req)
 	for _, job := range listing.GetJobs() {
-		for _, r := range waiting[job.Generation] {
-			r.lateStart = lateStartOf(job.Forecast)
+		if r := jobs[job.Generation]; r != nil {
+			r.lateStart = r.lateStartBy(job.Forecast)
 		}
 	}
+}
+
+// A command asks for the starts of at most so many single tasks, in at most so many rows.
+const (
+	maxTasksWithStart = 1000
+	maxRowsOfTasks    = 100
+)
+
+// readStartsOfTasks finds the starts of the first elements of some rows. One call covers those that
+// are in the queue. Of the others, it asks only for the first of each row.
+func readStartsOfTasks(ctx context.Context, cluster *client.Cluster, rows []*jobRow) {
+	if len(rows) == 0 {
+		return
+	}
+	firstOf := func(r *jobRow) []uint32 { return r.indexes[:min(len(r.indexes), maxTasksWithStart/len(rows))] }
+	req := &musterv1.QueueRequest{Forecast: true}
+	for _, r := range rows {
+		for _, index := range firstOf(r) {
+			req.Worlds = append(req.Worlds, taskName(r.job, index))
+		}
+	}
+	queue, _ := cluster.Queue(ctx, req)
+	queued := map[string]*musterv1.QueuedWorld{}
+	for _, w := range queue.GetWorlds() {
+		queued[w.World] = w
+	}
+	hasForecasts := queue.GetForecastStatus() != nil
+	_ = concurrently(len(rows), func(i int) error { // a task without a start shows N/A
+		r := rows[i]
+		r.taskStarts = map[uint32]time.Time{}
+		for _, index := range firstOf(r) {
+			name := taskName(r.job, index)
+			if w := queued[name]; w != nil {
+				r.setTaskStart(index, cmp.Or(timeOfMs(w.StartsByUnixMs), r.lateStartBy(w.Forecast)))
+			} else if index == r.indexes[0] && hasForecasts {
+				explained, _ := cluster.Explain(ctx, &musterv1.ExplainRequest{World: name, Forecast: true})
+				r.setTaskStart(index, r.lateStartBy(explained.GetForecast()))
+			}
+		}
+		return nil
+	})
+}
+
+// setTaskStart notes the start of an element, which may be unknown. The row has the earliest.
+func (r *jobRow) setTaskStart(index uint32, start time.Time) {
+	r.taskStarts[index] = start
+	if r.lateStart.IsZero() || (!start.IsZero() && start.Before(r.lateStart)) {
+		r.lateStart = start
+	}
+}
+
+// lateStartBy is lateStartOf for a row. It is also zero if the row starts at its begin time.
+func (r *jobRow) lateStartBy(forecast *musterv1.Forecast) time.Time {
+	return lateStartOf(render.WithBegin(forecast, r.deferral.GetBeginUnixMs()))
 }
 
 // lateStartOf returns the zero time if the start is unknown. It rounds to a second, since the

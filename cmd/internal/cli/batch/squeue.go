@@ -131,6 +131,7 @@ func (k *call) failf(format string, args ...any) error {
 // newQueueReport reads the options for the output, and adds their needs to the query.
 func newQueueReport(k *call, q *jobQuery) (report *queueReport, err error) {
 	report = &queueReport{titles: !k.given.Has("noheader"), showsDate: k.given.Has("long"), unfoldsArrays: k.given.Has("array")}
+	q.unfoldsArrays = report.unfoldsArrays
 	format, order := queueFormat, "P,t" // by partition, then by state
 	switch {
 	case k.given.Has("start"):

@@ -58,7 +58,7 @@ function holdersText({ gpus, usedGpus, holders = [], othersGpus = 0 } = {}) {
 
 /** Says how often recent forecasts were right. @param {Methods["SystemService/Queue"][1]["forecastStatus"]} score */
 const scoreText = ({ scored, near, showsLate } = {}) => scored &&
-  `Of the last ${plural(scored, "forecast")}, ${count(near)} came within a factor of two of the real wait`
+  `${count(near)} of ${plural(scored, "recent forecast")} came within a factor of two, or ten minutes, of the real wait`
   + (showsLate ? ", so the times in the list assume that all jobs use their whole time limit." : ".");
 
 /** @param {number} [quota] @param {number} [most] @param {number} [perUser] */

@@ -45,9 +45,11 @@ export function whereOrWhy(job) {
   const parts = partsOf(job), world = job.job + SOLE_WORLD;
   const told = plain(job.trouble?.text || (job.status === "STATUS_LIVE" && job.hosts) || job.reason);
   const text = parts ? told : told.replace(world + ": ", "").replaceAll(world, job.job ?? "");
+  const hasBegun = parts?.waiting && (parts.running || parts.completed || parts.failed);
+  const subject = hasBegun ? `next ${job.kind === "KIND_ARRAY" ? "task" : "part"} ` : "";
   return prose([
     parts && partsText(parts),
-    startText(job) && "starts " + startText(job),
+    startText(job) && subject + "starts " + startText(job),
     inUnits(unitOf(job), text),
     job.deferral?.hold?.reason && "reason for the hold: " + plain(job.deferral.hold.reason),
     !job.trouble && job.step && "step " + count(job.step),

@@ -130,7 +130,8 @@ export const clockText = unixMs => timeText(Math.ceil(Number(unixMs) / 60e3) * 6
 /** A forecast says "about". Only a reservation is a promise, and says "by". @param {Queued | Summary} job */
 export function startText({ forecast, startsByUnixMs }) {
   const about = forecast?.startUnixMs && Math.min(Number(forecast.startUnixMs), Number(startsByUnixMs ?? Infinity));
-  return [about && "about " + clockText(about), startsByUnixMs && "by " + clockText(startsByUnixMs)].filter(Boolean).join(", ");
+  const by = startsByUnixMs && clockText(startsByUnixMs);
+  return [about && clockText(about) !== by && "about " + clockText(about), by && "by " + by].filter(Boolean).join(", ");
 }
 
 /** The job of another team has no name, and is shown by its number. @param {string} [name] @param {Int} [generation] */

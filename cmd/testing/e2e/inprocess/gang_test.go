@@ -34,7 +34,7 @@ func TestGang_WaitsAsAWholeAcrossLeaders(t *testing.T) {
 		require.Equal(t, Pending, submit(t, cl, "later", 1).Condition.Status)
 		require.Equal(t, []string{"1 rl-trainer-0", "2 rl-rollout-0", "3 rl-rollout-1", "4 later"}, turns(queueOf(t, cl)))
 		require.Contains(t, whyWaiting(t, cl, "rl-trainer-0"),
-			"3 replicas start together: 7 of 8 GPUs are free; reserved; it starts within")
+			"3 replicas start together: 8 GPUs are needed, and 7 are free; reserved; it starts within")
 		require.Zero(t, runs())
 
 		StopWorld(t, cl, "first")

@@ -57,7 +57,7 @@ func TestQueueOverview_CountsEachWaitingTaskOnce(t *testing.T) {
 		submit(t, cl, "other", 1)
 		c.ReplaceLeader()
 
-		const full, limit = "0 of 1 GPU is free", "slow 96: its array runs at most 4 tasks at once"
+		const full, limit = "1 GPU is needed, and none is free", "slow 96: its array runs at most 4 tasks at once"
 		r := overviewOf(t, cl)
 		require.Equal(t, []string{"sweep-0 1000: " + full + "; reserved", "other 0: " + full}, rowsOf(r.Worlds))
 		require.Equal(t, []string{limit}, rowsOf(r.Deferred))
@@ -76,6 +76,35 @@ func TestQueueOverview_CountsEachWaitingTaskOnce(t *testing.T) {
 		r = overviewOf(t, cl, "sweep")
 		require.Zero(t, r.Total)
 		require.Equal(t, []string{"sweep 1000: " + held + "all"}, rowsOf(r.Deferred))
+	})
+}
+
+func TestQueueOverview_GivesEachDeferredRowItsOwnStart(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		cl := c.Client()
+		JoinGPUHost(t, c, "a")
+		submit(t, cl, "runs", 4, limited(time.Hour))
+		submitSweep(t, cl, "sweep", 4, 0)
+		begin := &musterv1.DeferRequest_BeginUnixMs{BeginUnixMs: time.Now().Add(72 * time.Hour).UnixMilli()}
+		_, err := cl.Cluster().Defer(Soon(t), &musterv1.DeferRequest{Name: "sweep", Tasks: []uint32{2}, Change: begin})
+		require.NoError(t, err)
+		for _, spec := range []*musterv1.JobSpec{{Job: "next"}, {Job: "tasks", Array: &musterv1.Array{Ranges: []*musterv1.Array_Range{{Last: 2}}}}} {
+			spec.Roles = []*musterv1.RoleSpec{{Name: "main", World: job("", 1, limited(time.Hour)).Spec}}
+			spec.After = []*musterv1.Dependency{{Name: "sweep"}}
+			_, err := cl.Cluster().SubmitJob(Soon(t), &musterv1.SubmitJobRequest{Spec: spec})
+			require.NoError(t, err)
+		}
+
+		r, err := cl.Cluster().Queue(Soon(t), &musterv1.QueueRequest{Overview: true, FoldArrays: true, Forecast: true})
+		require.NoError(t, err)
+		var hours []int
+		for _, row := range append(r.Worlds, r.Deferred...) {
+			hours = append(hours, hoursUntil(row.Forecast.GetStartUnixMs()))
+		}
+		require.Equal(t, []int{1, 72, 73, 73}, hours)
+		const awaitsSweep = ": waits for the end of sweep"
+		require.Equal(t, []string{"next 0" + awaitsSweep, "tasks 3" + awaitsSweep}, rowsOf(r.Deferred[1:]))
+		require.Equal(t, []string{"next 0" + awaitsSweep}, rowsOf(overviewOf(t, cl, "next").Deferred))
 	})
 }
 

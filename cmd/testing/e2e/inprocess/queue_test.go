@@ -38,7 +38,7 @@ func TestQueue_CreationAnswersWithTheDecision(t *testing.T) {
 		large, err := cl.Cluster().UpsertWorld(Soon(t), request)
 		require.NoError(t, err)
 		require.Equal(t, Pending, large.Condition.Status)
-		require.Contains(t, large.Note, "waits for room for 1 of 3 ranks; the pool has 1 host: partly busy")
+		require.Equal(t, "waits for hosts: 3 GPUs are needed, and 2 are free", large.Note)
 		require.Regexp(t, "^it is number 1 of 2 in the queue: it needs 1 GPU, but team red has a quota of 2 and holds [^\n]*$", whyWaiting(t, cl, "over"))
 		submit(t, cl, "later", 1, func(s *musterv1.WorldSpec) { s.Needs = []string{"fencing"} })
 		require.Regexp(t, "(?m)in the queue: no host in service meets its requirements$", whyWaiting(t, cl, "later"))
@@ -79,7 +79,7 @@ func TestQueue_PagesAndFilters(t *testing.T) {
 		q := queueOf(t, cl)
 		require.Equal(t, all, turns(q))
 		first := q.Worlds[0]
-		require.Equal(t, "root 4 4 true: 1 of 4 GPUs is free; reserved",
+		require.Equal(t, "root 4 4 true: 4 GPUs are needed, and 1 is free; reserved",
 			fmt.Sprintf("%s %d %d %t: %s", first.Owner, first.Slots, first.Gpus, first.Reserved, first.Why))
 		require.InDelta(t, 2*time.Second, first.WaitedNs, float64(time.Second/2))
 		require.WithinDuration(t, time.Now().Add(time.Hour), time.UnixMilli(first.StartsByUnixMs), time.Minute)
