@@ -21,7 +21,7 @@ import (
 //	placement, gangs, claims,     The scheduler does not see a deferred world that waits (PoolWorld),
 //	preemption, loans, backfill   and the state refuses each plan for it (waitingWorld).
 //	images                        Only a host that has a place or a growth pulls an image.
-//	growth                        A deferred elastic world keeps its size (MayGrow).
+//	growth                        A deferred elastic world does not grow (MayGrow).
 //	planned moves, replacements   The scheduler seeks no room for the next attempt. So the world runs
 //	                              until its drain is due.
 //	the start timeout             It does not run while the world is deferred and lacks hosts.
@@ -32,7 +32,8 @@ import (
 // A deferral stops no world that has all its hosts, and no restart that keeps them. But a deferred
 // world that lacks a host gives up the others too, since it would leave them idle. It is then
 // Pending, with the deferral as its reason. A job of roles gives up all its hosts in the same way
-// if it cannot go on without that world.
+// if it cannot go on without that world. An elastic world that still has its minimum shrinks
+// instead, since that takes no further room.
 //
 // For example, a running world on hosts a and b is held. After a crash it restarts on both. After
 // the loss of b it frees a, and waits. A day later it is released, and comes after all worlds that
@@ -41,7 +42,8 @@ import (
 // A begin time is a date, so it needs no shift after an outage or a restore. It has no timer: the
 // leader ticks while there is one (AwaitsBeginTime), and each command checks the earliest.
 //
-// Scripts in testdata: deferral_hold.txt, deferral_running.txt and deferral_begin.txt.
+// Scripts in testdata: deferral_hold.txt, deferral_running.txt, deferral_elastic.txt and
+// deferral_begin.txt.
 
 // MayAskForHosts reports whether no hold, begin time or limit of its array defers a world.
 func MayAskForHosts(w *musterv1.WorldRecord) bool { return w.Deferral == nil }
@@ -105,9 +107,12 @@ func (s *State) rejoinQueue(w *world) {
 }
 
 // settleDeferral takes the claim and the hosts of a deferred world that lacks a host, and makes the
-// world Pending.
+// world Pending, unless it can shrink.
 func (s *State) settleDeferral(w *world) {
 	if MayAskForHosts(w.rec) || w.rec.Stop != 0 || len(s.vacantPlaces(w)) == 0 {
+		return
+	}
+	if s.shrinkWhileDeferred(w) {
 		return
 	}
 	if hasStarted(w.rec.Condition) { // Only a new attempt can be Pending.

@@ -15,10 +15,11 @@ import (
 // rules treat it like any world. Its size is a whole number of equal places.
 //
 // Ranks learn the size with their spawn orders. So the size changes only before the first order of
-// an attempt (mayResize), in one of three ways:
+// an attempt (mayResize), in one of four ways:
 //
 //   - A Place of the scheduler divides the ranks anew (sizeAfterPlace).
 //   - The world takes its growth (takeGrowth).
+//   - The world is deferred, and shrinks onto the hosts that it has left (shrinkWhileDeferred).
 //   - The world has no hosts, and returns to its minimum (settleSize). So it waits, preempts and
 //     gets reservations with its minimum.
 //
@@ -45,13 +46,33 @@ func (s *State) settleSize(w *world) {
 	s.worldChanged(w) // The scheduler must see it: the world may grow to any host reserved for it.
 	switch {
 	case len(w.vacant) > 0 && w.hasSpawnOrders():
-		// The ranks that run already have the size, and would wait for the missing ones.
-		s.restartForResize(w, musterv1.Cause_FAULT_HOST, "a host has gone before it started its ranks")
+		s.restartWithoutLostHost(w)
 	case w.places.Len() == 0 && Size(w.rec.Spec) > e.MinProcs && s.mayResize(w):
 		s.resize(w, e.MinProcs)
 		s.updateWaiting(w)
 	}
 	s.settleGrowth(w)
+}
+
+// restartWithoutLostHost ends an attempt of w that lacks a host. The ranks that run already have
+// the size, and would wait for the missing ones.
+func (s *State) restartWithoutLostHost(w *world) {
+	s.restartForResize(w, musterv1.Cause_FAULT_HOST, "a host has gone before it started its ranks")
+}
+
+// shrinkWhileDeferred lets a deferred world that lacks a host go on with its other hosts, and
+// reports whether it does. The scheduler does that for any other elastic world.
+func (s *State) shrinkWhileDeferred(w *world) bool {
+	e := w.rec.Spec.GetElastic()
+	hasMinimum := e != nil && uint32(w.places.Len())*w.rec.Spec.ProcsPerHost >= e.MinProcs
+	switch {
+	case !hasMinimum || w.rec.Condition.Status == musterv1.Status_STATUS_PENDING:
+		return false
+	case w.hasSpawnOrders():
+		s.restartWithoutLostHost(w)
+		return true
+	}
+	return s.mayResize(w) && s.placeOnOwnHosts(w, nil)
 }
 
 // restartForResize stops all ranks of w, so that its next attempt can have another size.
@@ -298,16 +319,21 @@ func (s *State) takeGrowthWithoutRestart(w *world) {
 func (s *State) takeGrowth(w *world) {
 	ready, _ := s.hostsOfGrowth(w)
 	s.dropGrowth(w)
-	if len(ready) == 0 || !s.mayResize(w) || w.places.Len() == 0 {
-		return
+	losesNoPlace := w.places.Len()+len(ready) >= int(PlacesOf(w.rec))
+	if len(ready) > 0 && s.mayResize(w) && w.places.Len() > 0 && losesNoPlace {
+		s.placeOnOwnHosts(w, ready)
 	}
+}
 
+// placeOnOwnHosts places w anew on the hosts that it has, followed by some further ones. It reports
+// whether w could have that room.
+func (s *State) placeOnOwnHosts(w *world, further []uint32) bool {
 	// Build the Place that the scheduler would propose, so that the same checks apply.
 	p := &musterv1.Place{Number: s.core.Number, Anew: true}
 	for _, place := range w.places.Values() {
 		p.Hosts = append(p.Hosts, place.Host)
 	}
-	p.Hosts = append(p.Hosts, ready...)
+	p.Hosts = append(p.Hosts, further...)
 	for i := range p.Hosts {
 		p.FirstRanks = append(p.FirstRanks, uint32(i)*w.rec.Spec.ProcsPerHost)
 	}
@@ -316,9 +342,11 @@ func (s *State) takeGrowth(w *world) {
 		allocation: s.holdingOf(w.rec.Team).With(w.rec, w.allocation.Times(-1)),
 	}
 	hosts, err := s.checkPlace(w, p, poolWithoutWorld)
-	if err == nil && len(hosts) >= int(PlacesOf(w.rec)) {
-		s.placeWorld(w, p, hosts)
+	if err != nil {
+		return false
 	}
+	s.placeWorld(w, p, hosts)
+	return true
 }
 
 // The remaining functions answer questions of other rules about the range of sizes.

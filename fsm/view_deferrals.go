@@ -90,7 +90,11 @@ func (s *State) explainDeferral(r *musterv1.ExplainResponse, rights Rights, owne
 		explainLimitOfArray(r, p.role.job)
 	}
 	if w := s.worlds[name]; w != nil && len(w.vacant) == 0 {
-		addNote(r, "it keeps its hosts, but may not ask for others: if it lacks one or is requeued, it frees them all")
+		lacks := "it lacks one"
+		if w.rec.Spec.GetElastic() != nil {
+			lacks = "it falls below its minimum"
+		}
+		addNote(r, "it keeps its hosts, but may not ask for others: if %s or is requeued, it frees them all", lacks)
 	}
 }
 

@@ -103,7 +103,7 @@ func (p *pass) standInFor(w *world) (next *world) {
 	switch {
 	case w.Record.Preemption != nil: // it gives up all its hosts, and is no replacement
 		return nil
-	case !fsm.MayAskForHosts(w.Record): // it gives up all its hosts, and does not join the queue
+	case !fsm.MayAskForHosts(w.Record): // it takes no other hosts, and does not join the queue
 		return nil
 	case w.leavesWithJob():
 		next = p.standInForJob(w.jobOf())
