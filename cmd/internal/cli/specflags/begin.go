@@ -1,6 +1,7 @@
 package specflags
 
 import (
+	"fmt"
 	"strings"
 	"time"
 
@@ -12,11 +13,18 @@ import (
 // ParseBegin reads the earliest start of a job. Slurm's forms come first, so 10:30:00 is a time of
 // day and not a duration. As under Slurm, a time without a zone is in the zone of now.
 func ParseBegin(text string, now time.Time) (time.Time, error) {
-	if begin, err := slurm.ParseMoment(text, now, slurm.NextOccurrence); err == nil {
-		return begin, nil
+	begin, err := slurm.ParseMoment(text, now, slurm.NextOccurrence)
+	if err != nil {
+		begin, err = parse.FutureTime(text, now)
 	}
-	return parse.FutureTime(text, now)
+	if err == nil && begin.Year() >= endYear {
+		return time.Time{}, fmt.Errorf("that is too far ahead; give a time before the year %d", endYear)
+	}
+	return begin, err
 }
+
+// endYear is the year in which the calendar of a cluster ends.
+const endYear = 2255
 
 // readBegin is the parse.Reader of --begin. Its clean form is that of RFC 3339. It warns of the two
 // mistakes that would go unnoticed: a past time, and a date whose month Slurm's order puts first.
@@ -45,7 +53,7 @@ func (f *Submit) deferral() *musterv1.Deferral {
 	if f.hold {
 		deferral.Hold = &musterv1.Hold{}
 	}
-	begin, _ := time.Parse(time.RFC3339, f.begin) // it is empty, or readBegin has written it
+	begin, _ := time.Parse(time.RFC3339, f.begin) // it only fails for no time, or one before the year 0
 	if begin.After(time.Now()) {
 		deferral.BeginUnixMs = begin.UnixMilli()
 	}
