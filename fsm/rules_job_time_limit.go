@@ -12,7 +12,7 @@ import (
 //
 //	a task                  It gets its world now (createTasksEarly), and that world gets the limit.
 //	an array                Its future tasks get the limit, and so do its worlds without hosts.
-//	a job of roles          The same, but it is refused if a world has hosts.
+//	a job of roles          The same, but it is refused if nothing of it waits.
 //
 // Only the leader knows whether more time for a running world would delay a reservation. So each
 // running world needs a request of its own.
@@ -37,7 +37,9 @@ func (s *State) applyWaitingTimeLimit(q *musterv1.SetTimeLimitRequest) *musterv1
 		}
 	}
 	hasHosts := func(w *world) bool { return w.places.Len() > 0 }
-	if i := slices.IndexFunc(selected.worlds, hasHosts); i >= 0 && !j.isArray() {
+	waits := func(counts *musterv1.RoleView) bool { return counts.Waiting > 0 }
+	i := slices.IndexFunc(selected.worlds, hasHosts)
+	if i >= 0 && !j.isArray() && !slices.ContainsFunc(j.view().Roles, waits) {
 		return refuse(musterv1.Reason_REASON_CONTRADICTS,
 			"cannot change the time limit of job %s as a whole: it has hosts; name its replicas, such as %s",
 			j.name(), selected.worlds[i].rec.World)

@@ -402,11 +402,7 @@ func (s *State) findJobPart(r Rights, name string, generation uint64) *musterv1.
 // commonTimeLimit returns the time limit that most of the unfinished tasks of an array have. The
 // submitted limit wins a tie.
 func (s *State) commonTimeLimit(j *job, unfinished int) int64 {
-	spec, worlds := j.roles[0].spec().World, j.worlds()
-	commonNs := spec.TimeLimitNs
-	if !OnlyReserved(spec) {
-		commonNs = cmp.Or(commonNs, s.termsOf(j).TimeLimitNs)
-	}
+	commonNs, worlds := s.timeLimitOfNewWorlds(j.roles[0]), j.worlds()
 	tasks := map[int64]int{commonNs: unfinished - len(worlds)}
 	for _, w := range worlds {
 		tasks[w.rec.Spec.TimeLimitNs]++
@@ -417,6 +413,29 @@ func (s *State) commonTimeLimit(j *job, unfinished int) int64 {
 		}
 	}
 	return commonNs
+}
+
+// greatestTimeLimit returns the greatest time limit in a living job of roles. The spec only counts
+// for a role that has no world.
+func (s *State) greatestTimeLimit(j *job) (limitNs int64) {
+	for _, r := range j.roles {
+		if r.worlds.Len() == 0 {
+			limitNs = max(limitNs, s.timeLimitOfNewWorlds(r))
+		}
+	}
+	for _, w := range j.worlds() {
+		limitNs = max(limitNs, w.rec.Spec.TimeLimitNs)
+	}
+	return limitNs
+}
+
+// timeLimitOfNewWorlds returns the time limit in the spec of r, or else the default of its job.
+func (s *State) timeLimitOfNewWorlds(r *role) int64 {
+	spec := r.spec().World
+	if spec.Exec == nil || OnlyReserved(spec) {
+		return spec.TimeLimitNs
+	}
+	return cmp.Or(spec.TimeLimitNs, s.termsOf(r.job).TimeLimitNs)
 }
 
 // viewPart describes a task or a replica.

@@ -67,13 +67,14 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 // may have the limit of living tasks instead, and somebody may have changed that one.
 //
 // An array that names no limit keeps its team's default from the submission. No view has that
-// value, so the default of today stands in for it.
+// value, so the default of today stands in for it. But if most of its tasks have no limit, there
+// was no default, or somebody has removed the limit of the whole array.
 func readLimitOfNewTasks(ctx context.Context, cluster *client.Cluster, array *jobRow) time.Duration {
 	named := time.Duration(array.spec.GetTimeLimitNs())
 	if named != 0 {
 		return named
 	}
-	if !array.hasStarted() || array.state.hasEnded() {
+	if array.limit == 0 || !array.hasStarted() || array.state.hasEnded() {
 		return array.limit
 	}
 	teams, err := cluster.Teams(ctx, &musterv1.TeamsRequest{})

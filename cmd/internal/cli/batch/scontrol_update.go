@@ -151,13 +151,19 @@ func readTimeLimit(value string) (jobChange, error) {
 	}, err
 }
 
-// changeLimits calls set with the requests that reach all rows of one id, and with the limit that
-// each request replaces. An array may have a million waiting elements, so one request for the array
-// comes first. Further ones correct the elements that had other limits.
-func changeLimits(living []*jobRow, set func(_ *musterv1.SetTimeLimitRequest, old time.Duration) error) error {
+// A limitSetter adds the new limit to a request, and sends it. old is the limit that it replaces.
+type limitSetter func(_ *musterv1.SetTimeLimitRequest, old time.Duration) error
+
+// changeLimits calls set with the requests that reach all rows of one id. An array may have a
+// million waiting elements, so one request for the array comes first. Further ones correct the
+// elements that had other limits.
+func changeLimits(living []*jobRow, set limitSetter) error {
 	job := living[0].job
 	setWaiting := func(name string, old time.Duration) error {
 		return set(&musterv1.SetTimeLimitRequest{World: name, Generation: job.Generation, IncludeWaiting: true}, old)
+	}
+	if job.Kind == musterv1.JobSummary_KIND_ROLES {
+		return changeLimitsOfRoles(living[0], set)
 	}
 	largest := largestWithoutWorlds(living)
 	var errOfJob error
@@ -168,10 +174,7 @@ func changeLimits(living []*jobRow, set func(_ *musterv1.SetTimeLimitRequest, ol
 		worlds := r.livingWorlds()
 		switch {
 		case len(worlds) > 0:
-			for _, w := range worlds {
-				req := &musterv1.SetTimeLimitRequest{World: w.World, Generation: w.Generation}
-				err = cmp.Or(err, set(req, time.Duration(w.Spec.GetTimeLimitNs())))
-			}
+			err = changeLimitsOfWorlds(worlds, set)
 		case largest != nil && r.limit == largest.limit:
 			err = errOfJob
 		default:
@@ -181,6 +184,39 @@ func changeLimits(living []*jobRow, set func(_ *musterv1.SetTimeLimitRequest, ol
 		}
 		return err
 	})
+}
+
+// changeLimitsOfRoles changes a job of roles. Only a request for the whole job reaches the replicas
+// that have no world yet, such as those of a later role.
+func changeLimitsOfRoles(r *jobRow, set limitSetter) error {
+	worlds, parts := r.livingWorlds(), r.job.Parts
+	hasFutureWorlds := int(parts.GetWaiting()+parts.GetRunning()) > len(worlds) && parts.GetWaiting() > 0
+	if hasFutureWorlds || len(worlds) == 0 {
+		err := set(&musterv1.SetTimeLimitRequest{World: r.job.Job, Generation: r.job.Generation, IncludeWaiting: true}, r.limitOfAllRoles())
+		hasOldRules := client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED
+		changesOnlyWorlds := hasOldRules && len(worlds) > 0
+		if err != nil && !changesOnlyWorlds {
+			return err
+		}
+	}
+	return changeLimitsOfWorlds(worlds, set)
+}
+
+func changeLimitsOfWorlds(worlds []*musterv1.WorldView, set limitSetter) (err error) {
+	for _, w := range worlds {
+		req := &musterv1.SetTimeLimitRequest{World: w.World, Generation: w.Generation}
+		err = cmp.Or(err, set(req, time.Duration(w.Spec.GetTimeLimitNs())))
+	}
+	return err
+}
+
+// limitOfAllRoles returns the time limit of a job of roles, or 0 if its roles name different ones.
+func (r *jobRow) limitOfAllRoles() time.Duration {
+	differs := func(role *musterv1.RoleSpec) bool { return role.World.TimeLimitNs != r.spec.TimeLimitNs }
+	if slices.ContainsFunc(r.jobSpec.GetRoles(), differs) {
+		return 0
+	}
+	return r.limit
 }
 
 // largestWithoutWorlds returns the row of a whole job that stands for the most elements without a
@@ -208,7 +244,8 @@ func parseNewLimit(text string) (func(time.Duration) (time.Duration, error), err
 		case !adds && !subtracts:
 			return change, nil
 		case old == 0 || old+change <= 0:
-			return 0, errors.New("the job has no time limit, or the new limit would not be positive; specify TimeLimit without a sign")
+			return 0, errors.New("the job has no time limit, its roles have different ones, or the new limit would not be positive; " +
+				"specify TimeLimit without a sign")
 		}
 		return old + change, nil
 	}, err
