@@ -175,8 +175,8 @@ class Client:
         after_start waits only for their start. after_namesakes waits for your earlier jobs of the same name. With one of
         these, the result is a JobSet.
 
-        hold keeps the job out of the queue until its release(). begin is its earliest start: a datetime, a delay, or a text
-        such as "18:00" or "tomorrow". A time without a zone is local.
+        hold keeps the job out of the queue until its release(). begin is its earliest start: a datetime, a timedelta, or a text
+        such as "2h", "18:00" or "tomorrow". A time without a zone is local.
         """
         of_job: dict[str, Any] = {"array": array, "at_once": at_once, "max_failed": max_failed, "after": after, "after_any": after_any}
         of_job |= {"after_failure": after_failure, "after_start": after_start, "after_namesakes": after_namesakes or None}
@@ -454,11 +454,14 @@ class Client:
         world = _names.full_name(self, world)
         return _names.on_world(self, world, of_world, None if ranks else of_job)
 
-    def requeue(self, world: str | int) -> api.RestartResponse:
-        """Make a job that was submitted with requeue give up its hosts and queue last, with a fresh time limit."""
+    def requeue(self, world: str | int, *, hold: bool = False) -> api.RestartResponse:
+        """Make a job that was submitted with requeue give up its hosts and queue last, with a fresh time limit.
+
+        With hold, it stays out of the queue until it is released.
+        """
 
         def of_world(name: str) -> api.RestartResponse:
-            return self.call(api.RestartRequest(world=name, all=True, requeue=True))
+            return self.call(api.RestartRequest(world=name, all=True, requeue=True, hold=api.Hold() if hold else None))
 
         def of_job(job: api.JobView) -> api.RestartResponse:
             answers = _names.on_started_worlds(job, of_world)

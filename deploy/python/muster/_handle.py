@@ -85,11 +85,11 @@ class JobHandle(ABC):
             return self._repeat(api.ChangeJobRequest(again=api.ChangeJobRequest.Again()))
         raise Refused(f"cannot run {self.name} again: {why}", api.REASON_CONTRADICTS)
 
-    def requeue(self) -> None:
+    def requeue(self, *, hold: bool = False) -> None:
         """Make it give up its hosts and queue last, with a fresh time limit, as Client.requeue does."""
         if outcome(self._find()) is not None:
             raise Refused(f"cannot requeue {self.name}: it has ended; use again()", api.REASON_CONTRADICTS)
-        self._client.requeue(self.name)
+        self._client.requeue(self.name, hold=hold)
 
     def hold(self, *, reason: str = "") -> bool:
         """Keep it out of the queue until release(), as `muster hold` does. Return False if it was already held in this way."""

@@ -45,13 +45,24 @@ class Handles(unittest.TestCase):
             with self.subTest(kind):
                 job = operator.submit(["true"], hold=True, **kind)
                 follower = operator.submit(["true"], after_start=job)
-                self.assertEqual(0, operator.submit(["true"], begin=0.2).wait(PATIENCE))
+                self.assertEqual(0, operator.submit(["true"], begin="0.2s").wait(PATIENCE))
                 self.assertTrue(job.hold(reason="no data"))
                 self.assertEqual((api.STATUS_PENDING, "no data"), (job.summary().status, job.summary().deferral.hold.reason))
                 self.assertFalse(follower.release())
                 self.assertIsNone(follower.exit_code())
                 self.assertTrue(job.release())
                 self.assertEqual((0, 0), (job.wait(PATIENCE), follower.wait(PATIENCE)))
+
+    def test_requeue_and_hold(self) -> None:
+        for kind in {}, {"array": [1]}:
+            with self.subTest(kind):
+                ran = Path(directory(self), "ran")
+                job = operator.submit(["sh", "-c", f"test -e {ran} || {{ touch {ran}; exec sleep 600; }}"], requeue=True, **kind)
+                eventually(ran.exists)
+                job.requeue(hold=True)
+                eventually(lambda job=job: job.summary().obstacle == api.JobSummary.OBSTACLE_HELD_BY_USER)
+                self.assertTrue(job.release())
+                self.assertEqual(0, job.wait(PATIENCE))
 
     def test_tasks(self) -> None:
         first = operator.submit(["true"], on=NOWHERE)

@@ -106,18 +106,24 @@ class Requests(unittest.TestCase):
             (["--hold", "--begin", begin.isoformat()], {"hold": True, "begin": begin}),
             (["--array", "0-9", "--hold", "--begin", f"{begin:%H:%M}"], {"array": range(10), "hold": "yes", "begin": f"{begin:%H:%M}"}),
             (["--begin", f"{begin:%F %T} UTC"], {"begin": f"{begin:%F %T} UTC"}),
-            (["--begin", "tomorrow"], {"begin": "tomorrow"}),
+            *((["--begin", text], {"begin": text}) for text in ("tomorrow", "tomorrow 08:00", "tomorrowT12:30AM", "6:00PM", "noon")),
             (["--begin", "now"], {"begin": "now", "hold": False}),
             (["--after-start", "b"], {"after_start": "b"}),
         ]
         self.compare(7, cases)
-        for delay in "now+2hours", "now+7200", "2h", "in 120 min", timedelta(hours=2), 7200:
+        for delay in "now+2hours", "now+7200", "2h", "in 120 min", timedelta(hours=2):
             earliest = time.time() + 7200
             self.client.submit(["true"], export="NONE", begin=delay)
             self.assertTrue(earliest - 1 <= self.server.upserts.pop().deferral.begin_unix_ms / 1000 <= time.time() + 7201, delay)
-        for wrong in "soon", "", "2027-02-30", time.time(), -5:
-            with self.assertRaisesRegex(ValueError, "cannot use begin"):
+        for wrong in "soon", "", "2027-02-30", "13:00PM", "tomorrow 8", "now+500000weeks", True:
+            with self.assertRaisesRegex(ValueError, "cannot use begin: .* is neither a time nor a delay"):
                 self.client.submit(["true"], export="NONE", begin=wrong)
+        for number in 1080, "1080", time.time(), -5:
+            with self.assertRaisesRegex(ValueError, "cannot use begin: .* has no unit; in YAML"):
+                self.client.submit_job({"command": ["true"], "export": "NONE", "begin": number})
+        for distant in datetime.max, datetime.max.date(), timedelta.max, "9999-12-31T23:59-10:00", "90000d":
+            with self.assertRaisesRegex(ValueError, "cannot use begin: .* before the year 2255"):
+                self.client.submit(["true"], export="NONE", begin=distant)
 
     def compare(self, rules: int, cases: list[tuple[list[str], dict[str, Any]]]) -> None:
         self.rules = rules
@@ -165,6 +171,8 @@ class Requests(unittest.TestCase):
         with mock.patch.dict(os.environ, MUSTER_WORLD="own", MUSTER_SERVERS=self.server.address, MUSTER_INSECURE="1", MUSTER_TOKEN=""):
             muster.requeue()
         self.assertEqual([("other", True, True), ("own", True, True)], sent)
+        with self.assertRaisesRegex(muster.Refused, "version 7"):
+            self.client.requeue("other", hold=True)
 
     def test_bad_input(self) -> None:
         for message, keys in {
