@@ -110,6 +110,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			return out
 		}
 
+		s.keepBar(barFromDemotion(rec, grant.Role))
 		rec.Grant = grant
 		if q.TtlNs != 0 {
 			rec.UntilNs, rec.UntilUnixMs = s.expiryIn(q.TtlNs)
@@ -125,6 +126,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 		if grant.UnixUser == "" { // the members of a group never get a Unix user
 			s.updateGroup(rec, q)
 		}
+		s.dropBrowsersOfEndedLogins()
 		s.emitAccess("%s is %s", rec.Name, GrantText(grant))
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Invite{Invite: &musterv1.InviteResponse{
 			Fingerprint: s.core.Security.GetFingerprint(), Number: s.core.Number,
@@ -196,6 +198,9 @@ func (s *State) checkInviteFits(rec *musterv1.AccessRecord, grant *musterv1.Gran
 		return refuseNoSecret()
 	case exists && rec.Grant.Team != grant.Team:
 		return refuse(contradicts, "%s is %s, and cannot change its team; revoke it first", rec.Name, GrantText(rec.Grant))
+	case isGroup && !asksForGroup && s.follows(groupsAskForUses):
+		return refuse(contradicts, "%s is an invitation for several machines; to change it, repeat --uses %d",
+			rec.Name, rec.Invitation.Uses)
 	case exists && isGroup != asksForGroup:
 		return refuse(contradicts, "%s exists, and only a group has --uses above 1; choose another name", rec.Name)
 	case len(rec.InvitedBy) >= maxInviters:
@@ -380,6 +385,9 @@ func (s *State) checkGrant(g *musterv1.Grant) *musterv1.Outcome {
 
 const maxUnixUser = 64
 
+// mayHaveUnixUser reports whether a role creates worlds, whose programs a Unix user could run.
+func mayHaveUnixUser(role musterv1.Grant_Role) bool { return role == roleUser || role == roleOperator }
+
 // permitUnixUser refuses an invitation by which the operator of a team could get a Unix user. It
 // may neither set one, nor invite an identity again that has one.
 func (s *State) permitUnixUser(r Rights, q *musterv1.InviteRequest) *musterv1.Refusal {
@@ -402,7 +410,7 @@ func (s *State) checkUnixUser(g *musterv1.Grant) *musterv1.Outcome {
 	switch {
 	case g.UnixUser == "" || !s.follows(grantsHaveUnixUsers):
 		return nil
-	case g.Role != roleUser && g.Role != roleOperator:
+	case !mayHaveUnixUser(g.Role):
 		return refuseField(musterv1.Reason_REASON_INVALID, field,
 			"a %s creates no worlds, so it needs no Unix user", RoleName(g.Role))
 	case !IsUnixUser(g.UnixUser) || g.UnixUser == "root":
@@ -428,7 +436,6 @@ func IsUnixUser(name string) bool {
 // ends the present token, since any operator of the team may have taken that token.
 func (s *State) grantUnixUser(rec *musterv1.AccessRecord, grant *musterv1.Grant, q *musterv1.InviteRequest) *musterv1.Outcome {
 	earlier, requested := rec.Grant.GetUnixUser(), q.Grant.UnixUser
-	createsWorlds := grant.Role == roleUser || grant.Role == roleOperator
 	switch {
 	case !s.follows(grantsHaveUnixUsers):
 		return nil
@@ -437,7 +444,7 @@ func (s *State) grantUnixUser(rec *musterv1.AccessRecord, grant *musterv1.Grant,
 	case requested != "" && q.Uses > 1:
 		return refuseField(musterv1.Reason_REASON_INVALID, "uses",
 			"a group cannot have a Unix user; invite each person by name")
-	case q.NoUnixUser || !createsWorlds:
+	case q.NoUnixUser || !mayHaveUnixUser(grant.Role):
 		return nil
 	}
 	grant.UnixUser = cmp.Or(requested, earlier)

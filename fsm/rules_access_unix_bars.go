@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"cmp"
+	"slices"
+
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -8,7 +11,8 @@ import (
 //
 // An identity that is revoked or has expired bars its Unix user. No command marks an expiry, so the
 // record itself is the bar while it exists. Before a rule drops or replaces such a record, it
-// stores a UnixBar in its place (keepBar).
+// stores a UnixBar in its place (keepBar). An identity that is demoted, for example to a reader,
+// loses its Unix user. It leaves a bar too, or else the next login would create a new user.
 //
 // Only an invitation that names the Unix user lifts the bar, and only an administrator may send
 // one. For example, the operator of a team revokes ann, and invites the name ann again. The new
@@ -41,14 +45,43 @@ func (s *State) barFrom(rec *musterv1.AccessRecord) *musterv1.UnixBar {
 	if rec.GetGrant().GetUnixUser() == "" || rec.BarLifted || s.isValidIdentity(rec) {
 		return nil
 	}
+	// Omits DemotedTo.
 	return &musterv1.UnixBar{UnixUser: rec.Grant.UnixUser, Identity: rec.Name, Team: rec.Grant.Team, RevokedBy: rec.RevokedBy}
 }
 
+// barFromDemotion returns the bar that an identity leaves by getting a role; nil if there is none.
+// rec has its earlier grant, or none if it is new.
+func barFromDemotion(rec *musterv1.AccessRecord, role musterv1.Grant_Role) *musterv1.UnixBar {
+	if rec.Grant.GetUnixUser() == "" || mayHaveUnixUser(role) {
+		return nil
+	}
+	// Omits RevokedBy.
+	return &musterv1.UnixBar{UnixUser: rec.Grant.UnixUser, Identity: rec.Name, Team: rec.Grant.Team, DemotedTo: role}
+}
+
 func whyBarred(bar *musterv1.UnixBar) string {
-	if bar.RevokedBy == "" {
+	switch {
+	case bar.DemotedTo != roleNone:
+		return bar.Identity + " was demoted to the role " + RoleName(bar.DemotedTo)
+	case bar.RevokedBy == "":
 		return "the access of " + bar.Identity + " has expired"
 	}
 	return bar.Identity + " was revoked by " + bar.RevokedBy
+}
+
+// remedyForBar returns what an administrator must do to let a barred user in. valid are the valid
+// identities with that Unix user. The remedy keeps to one of them, since a login cannot have two.
+func (s *State) remedyForBar(bar *musterv1.UnixBar, valid []*musterv1.AccessRecord, rule *musterv1.GroupRule) string {
+	if len(valid) > 0 {
+		rec := valid[0]
+		_, remedy := whyBeyondRule(rec, rule)
+		return cmp.Or(remedy, "to run: "+addCommand(rec.Name, bar.UnixUser, rec.Grant))
+	}
+	name := bar.Identity
+	if named := s.access.get(name); s.isValidIdentity(named) && named.Grant.Team != rule.Team {
+		name = "NAME" // an identity never changes its team
+	}
+	return "to run: " + addCommand(name, bar.UnixUser, rule)
 }
 
 // keepBar stores a bar, which may be nil, unless its Unix user has a stored one.
@@ -80,6 +113,30 @@ func (s *State) liftBar(user string) {
 	}
 }
 
+// liftEarlierBars lifts the bars of those whom an administrator has added again under rules that
+// had no bars. Only an administrator could invite an identity with a Unix user.
+func (s *State) liftEarlierBars() {
+	for _, ended := range s.access.byName.Values() {
+		if s.barFrom(ended) == nil {
+			continue
+		}
+		isLater := func(rec *musterv1.AccessRecord) bool { return wasAddedAfterEnd(rec, ended) }
+		if slices.ContainsFunc(s.access.withUnixUser(ended.Grant.UnixUser), isLater) {
+			s.updateAccess(ended, func(rec *musterv1.AccessRecord) { rec.BarLifted = true })
+		}
+	}
+}
+
+// wasAddedAfterEnd reports whether rec is known to have been invited after an identity has ended.
+func wasAddedAfterEnd(rec, ended *musterv1.AccessRecord) bool {
+	if ended.RevokedBy == "" { // an expiry has a date, but no number
+		return ended.UntilUnixMs != 0 && rec.SinceUnixMs > ended.UntilUnixMs
+	}
+	// The token that comes from an invitation may be newer than the administrator's request.
+	invited := cmp.Or(rec.Invitation.GetCredential(), rec.Credential)
+	return invited.GetSerial() > ended.Revoked
+}
+
 // forgetAllAccess drops all identities, browsers and group rules, since a thief of the lost secret
 // may have made them. It keeps the bars, which give no rights.
 func (s *State) forgetAllAccess() {
@@ -99,6 +156,9 @@ func (s *State) restoreLogins(file *State) {
 	isOwnFile := file.core.ClusterId == s.core.ClusterId
 	if isOwnFile || !s.follows(hostsVouchForUsers) {
 		return
+	}
+	if !file.follows(hostsVouchForUsers) {
+		file.liftEarlierBars()
 	}
 	for _, rule := range file.access.groupRules.Values() {
 		if s.access.groupRule(rule.Group) == nil && s.access.groupRules.Len() < maxGroupRules {

@@ -64,6 +64,7 @@ func (s *State) applySetGroupRule(q *musterv1.SetGroupRuleRequest) *musterv1.Out
 		if out := change(q); out != nil {
 			return out
 		}
+		s.dropBrowsersOfEndedLogins()
 		answer := &musterv1.SetGroupRuleResponse{Number: s.core.Number}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_SetGroupRule{SetGroupRule: answer}}
 	})
@@ -111,7 +112,7 @@ func checkGroupRule(rule *musterv1.GroupRule) *musterv1.Outcome {
 	case isNumberOrEmpty || len(rule.Group) > maxGroupName || strings.ContainsFunc(rule.Group, isForbidden):
 		return refuseField(invalid, "group",
 			"Unix group %+.80q: give one name of at most %d bytes, and not a number", rule.Group, maxGroupName)
-	case rule.Role != roleUser && rule.Role != roleOperator:
+	case !mayHaveUnixUser(rule.Role):
 		return refuseField(invalid, "role", "a group rule needs the role user or operator")
 	case rule.Team == "": // an operator without a team would be an administrator
 		return refuseField(invalid, "team", "a group rule needs a team")
@@ -245,9 +246,6 @@ func (s *State) oldestRuleOf(groups []string) (oldest *musterv1.GroupRule) {
 
 // identityOfLogin returns the identity as which a Unix user acts; nil if it can be created.
 func (s *State) identityOfLogin(user string, rule *musterv1.GroupRule) (*musterv1.AccessRecord, *musterv1.Refusal) {
-	if bar := s.barOf(user); bar != nil {
-		return nil, refuseLogin(user, whyBarred(bar), "to run: "+addCommand(bar.Identity, user, rule))
-	}
 	var valid []*musterv1.AccessRecord
 	var names []string
 	for _, rec := range s.access.withUnixUser(user) {
@@ -255,7 +253,9 @@ func (s *State) identityOfLogin(user string, rule *musterv1.GroupRule) (*musterv
 			valid, names = append(valid, rec), append(names, rec.Name)
 		}
 	}
-	switch {
+	switch bar := s.barOf(user); {
+	case bar != nil:
+		return nil, refuseLogin(user, whyBarred(bar), s.remedyForBar(bar, valid, rule))
 	case len(valid) == 0:
 		return nil, s.checkNewLogin(user, rule)
 	case len(valid) > 1:
@@ -313,9 +313,15 @@ func whyBeyondRule(rec *musterv1.AccessRecord, rule *musterv1.GroupRule) (why, r
 	return fmt.Sprintf("its identity %s is %s, but the Unix group %s admits only %s", rec.Name, has, rule.Group, ruleText(rule)), remedy
 }
 
-// addCommand returns the command that gives a Unix user an identity within a rule.
-func addCommand(name, user string, rule *musterv1.GroupRule) string {
-	return fmt.Sprintf("muster access add %s --role %s --team %s --unix-user %s", name, RoleName(rule.Role), rule.Team, user)
+// roleInTeam is a group rule or a grant.
+type roleInTeam interface {
+	GetRole() musterv1.Grant_Role
+	GetTeam() string
+}
+
+// addCommand returns the command that gives a Unix user an identity with some rights.
+func addCommand(name, user string, rights roleInTeam) string {
+	return fmt.Sprintf("muster access add %s --role %s --team %s --unix-user %s", name, RoleName(rights.GetRole()), rights.GetTeam(), user)
 }
 
 func refuseLogin(user, why, remedy string) *musterv1.Refusal {
@@ -345,6 +351,16 @@ func (s *State) checkUnixLogin(c *musterv1.Caller, rec *musterv1.AccessRecord) *
 		return unknownCaller(false, ended+"host %s no longer vouches for it", c.Name, login.Machine)
 	}
 	return nil
+}
+
+// dropBrowsersOfEndedLogins follows each change of a rule or a grant. Otherwise a session would
+// come back when that change is undone.
+func (s *State) dropBrowsersOfEndedLogins() {
+	for _, rec := range s.access.browsers.Values() {
+		if c := rec.Caller; c.UnixLogin != nil && s.checkUnixLogin(c, s.access.get(c.Name)) != nil {
+			s.dropBrowser(rec.Hash)
+		}
+	}
 }
 
 // stillVouches reports whether the host of a login has kept its right and its credential. A host

@@ -115,6 +115,51 @@ func TestUnixLogin_BrowserEnds(t *testing.T) {
 	}
 }
 
+func TestUnixLogin_EndedBrowserStaysEnded(t *testing.T) {
+	var invitation []byte // the latest
+	setRight := func(c *loginCluster, hasRight bool) {
+		meta := c.meta()
+		invitation = hashOf(string(meta.Id))
+		c.must(root, &musterv1.InviteRequest{
+			Meta: meta, Name: "gate", InvitationHash: invitation, NoLogins: !hasRight,
+			Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_HOST, Logins: hasRight},
+		})
+	}
+	for name, row := range map[string]struct {
+		change func(*loginCluster)
+		ends   bool
+	}{
+		"no change":           {func(*loginCluster) {}, false},
+		"the right withdrawn": {func(c *loginCluster) { setRight(c, false) }, true},
+		"the rule removed": {func(c *loginCluster) {
+			c.must(root, &musterv1.SetGroupRuleRequest{Meta: c.meta(), Group: "research", Remove: true})
+		}, true},
+		"the rule for another team": {func(c *loginCluster) {
+			rule := c.rule("research")
+			rule.Team = "audio"
+			c.must(root, rule)
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newLoginCluster(t)
+			allow := func() {
+				c.must(root, c.rule("research"))
+				setRight(c, true)
+			}
+			allow()
+			c.must(c.State.Identify(invitation), &musterv1.TakeRequest{TokenHash: hashOf("gate"), Machine: "gate"})
+			ann := c.logIn(c.State.Identify(hashOf("gate")), &musterv1.VouchRequest{UnixUser: "ann", Groups: []string{"research"}})
+			c.must(ann, &musterv1.OpenBrowserRequest{Hash: hashOf("cookie")})
+			browser := c.State.IdentifyBrowser(hashOf("cookie"))
+
+			row.change(c)
+			allow()
+			_, refusal := c.State.RightsOf(browser)
+			require.Equal(t, row.ends, refusal != nil, refusal)
+		})
+	}
+}
+
 // A token has room for 588 bytes: see tlsconf.Secret.UnixLogin.
 func TestUnixLogin_LongestNamesFitInAToken(t *testing.T) {
 	c, group := newLoginCluster(t), strings.Repeat("g", 128)

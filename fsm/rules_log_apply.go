@@ -392,6 +392,9 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 		// later. Only a clock that is behind would do harm.
 		s.dateCredentials(max(s.core.WallMs, s.entry.wallMs))
 	}
+	if !s.follows(hostsVouchForUsers) && version >= hostsVouchForUsers {
+		s.liftEarlierBars()
+	}
 	isUpgrade := !isNew && version > s.core.MachineVersion
 	if !s.follows(arraysAgeAsOne) && version >= arraysAgeAsOne {
 		for _, w := range s.pool.waiting.Items() {

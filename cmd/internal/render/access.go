@@ -63,7 +63,10 @@ func GroupRules(t *Buffer, list *musterv1.ListResponse) {
 	t.Table("UNIX-GROUP ROLE TEAM", rules)
 	for _, bar := range list.GetBars() {
 		why := "expired"
-		if bar.RevokedBy != "" {
+		switch {
+		case bar.DemotedTo != musterv1.Grant_ROLE_UNSPECIFIED:
+			why = "demoted to " + fsm.RoleName(bar.DemotedTo)
+		case bar.RevokedBy != "":
 			why = "revoked by " + bar.RevokedBy
 		}
 		bars = append(bars, []string{bar.UnixUser, bar.Identity, why})
