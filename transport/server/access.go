@@ -207,7 +207,9 @@ func (v *accessService) outdated(ctx context.Context, now *musterv1.Security) (n
 			rec := i.Record
 			hasSecret := rec.Fingerprint == now.Fingerprint || i.Fingerprint == now.Fingerprint
 			isInvited := rec.Invitation.GetUsed() < rec.Invitation.GetUses() && page.ClockNs <= rec.Invitation.UntilNs
-			isUsable := rec.Credential != nil || isInvited
+			// Lifting a bar makes an invitation, which a user with a Unix login never needs.
+			needsInvitation := isInvited && rec.LoginSerial == 0
+			isUsable := rec.Credential != nil || needsInvitation
 			if isUsable && !hasSecret {
 				names = append(names, rec.Name)
 			}

@@ -258,6 +258,9 @@ func TestUnixLogin_FollowsTheSecret(t *testing.T) {
 		require.NoError(t, cfg.Keys.Reload())
 	}, func(t *testing.T, c *Cluster) {
 		host, next := c.newVoucher(t, "gate"), tlsconf.NewSecret()
+		for _, user := range []string{"ann", "bob"} { // neither uses the invitation
+			c.Invite(&musterv1.InviteRequest{Name: user, Grant: &musterv1.Grant{Role: Operator, Team: "lab", UnixUser: user}})
+		}
 		old := c.ClientAs(host.logIn("ann"), "gate").Cluster()
 		require.NoError(t, tlsconf.WritePrivate(path, Secret.Text()+"\n"+next.Text()))
 		root := c.ClientAs(client.Config{SecretFile: path}, "root").Cluster()
@@ -270,7 +273,7 @@ func TestUnixLogin_FollowsTheSecret(t *testing.T) {
 		require.Contains(t, renewed.Token, next.Fingerprint())
 
 		_, err = root.Retire(Soon(t), &musterv1.RetireRequest{})
-		require.ErrorContains(t, err, "would cut off gate;", "ann has no token to replace")
+		require.ErrorContains(t, err, "would cut off bob, gate;", "ann has no token to replace")
 		_, err = root.Retire(Soon(t), &musterv1.RetireRequest{Anyway: true})
 		require.NoError(t, err)
 		time.Sleep(2 * time.Second)
