@@ -157,6 +157,12 @@ func addVariablesOfMachines(found surface, c *site) {
 	stop(agent)
 	refused := c.with("MUSTER_CGROUPS=made-up").run("host --machine refused --state-dir", c.path("refused"))
 	readsIf(refused.code == usageError, "MUSTER_CGROUPS")
+	// Either way this agent ends before it touches the socket of the machine, since it has no user.
+	offersNoLogins := func(value string) bool {
+		r := c.with("MUSTER_NO_UNIX_LOGIN=" + value).run("host --login-node --user made-up")
+		return strings.Contains(r.errs, "MUSTER_NO_UNIX_LOGIN")
+	}
+	readsIf(offersNoLogins("1") && !offersNoLogins(""), "MUSTER_NO_UNIX_LOGIN")
 	nvidia, _ := filepath.Glob("/dev/nvidia[0-9]*") // with these, Muster rightly ignores AMD's variables
 	for _, name := range []string{"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"} {
 		readsIf(len(nvidia) > 0 || c.with("MUSTER_SERVERS=", name+"=0,1").run("run --gpus 2 -- true").code == 0, name)

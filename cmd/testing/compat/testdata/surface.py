@@ -17,10 +17,10 @@ Parameter = inspect.Parameter
 
 
 class Environment(dict[str, str]):
-    """An environment with only a home directory, which records the variables that the package reads."""
+    """An environment with a home directory and no Unix login, which records the variables that the package reads."""
 
     def __init__(self) -> None:
-        super().__init__(HOME=os.getcwd())
+        super().__init__(HOME=os.getcwd(), MUSTER_NO_UNIX_LOGIN="1")
         self.read: set[str] = set()
 
     def get(self, name: str, default: Any = None) -> Any:
