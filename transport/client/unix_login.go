@@ -158,7 +158,12 @@ func (l *unixLogin) renew(ctx context.Context) error {
 func (l *unixLogin) ask() error {
 	ctx, cancel := context.WithTimeout(context.Background(), renewalTimeout)
 	defer cancel()
+	present, isDoubted := l.valid()
 	answer, err := l.call(ctx, l.follow)
+	isRepeated := isDoubted && answer.Token == present
+	if isRepeated && sleep(ctx, loginsocket.AnswerValid) == nil { // then the agent asks the leader again
+		answer, err = l.call(ctx, l.follow)
+	}
 	err = errorOf(answer, err)
 	now := time.Now()
 	l.mu.Lock()
@@ -213,16 +218,21 @@ func (i *identity) useUnixLogin() error {
 
 // useUnixLoginIfAny is useUnixLogin for a client that has found no credential. Configured servers
 // may have any name, so only the first handshake shows whether they are of the agent's cluster.
+//
+// An agent that is down does not keep a client from the servers that it names, or from one that has
+// created the user's secret meanwhile.
 func (i *identity) useUnixLoginIfAny(cfg Config) error {
 	without := i.tls
 	err := i.useUnixLogin()
+	namesServers := len(cfg.Servers) > 0
 	switch {
-	case errors.Is(err, loginsocket.ErrOff):
-		return nil
-	case err == nil && len(cfg.Servers) > 0:
+	case err == nil && namesServers:
 		i.withoutUnix = &without
+	case err == nil, errors.Is(err, loginsocket.ErrOff), namesServers:
+	case without.Keys.Reload() != nil, without.Keys.Current() == nil:
+		return err
 	}
-	return err
+	return nil
 }
 
 // afterRejection adapts a Unix login to a server that has failed a handshake, and reports whether

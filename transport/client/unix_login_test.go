@@ -22,6 +22,7 @@ type loginAgent struct {
 	err      error
 	refusal  string
 	tokens   int
+	issued   time.Time // of the last token
 }
 
 func (a *loginAgent) call(_ context.Context, wantsToken func(loginsocket.Greeting) bool) (loginsocket.Answer, error) {
@@ -33,7 +34,10 @@ func (a *loginAgent) call(_ context.Context, wantsToken func(loginsocket.Greetin
 	if a.refusal != "" {
 		return loginsocket.Answer{Error: a.refusal}, nil
 	}
-	a.tokens++
+	if time.Since(a.issued) >= loginsocket.AnswerValid {
+		a.tokens++
+		a.issued = time.Now()
+	}
 	return loginsocket.Answer{Token: fmt.Sprint(a.tokens), Seconds: 300}, nil
 }
 
@@ -82,7 +86,7 @@ func TestUnixLogin_KeepsItsTokenUntilItExpires(t *testing.T) {
 				agent.change(func(a *loginAgent) { a.greeting, a.err, a.refusal = home, nil, "" })
 				requireToken("4")
 				login.doubt()
-				requireToken("5")
+				requireToken("5") // although the agent repeats "4" at first
 			})
 		})
 	}

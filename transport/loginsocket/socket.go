@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"time"
 
 	"muster/transport/input"
 )
@@ -16,6 +17,9 @@ const (
 	Dir  = "/run/muster"
 	Path = Dir + "/logins.sock"
 )
+
+// AnswerValid is how long the agent gives the same token to all processes of a user.
+const AnswerValid = time.Second
 
 // maxBytes bounds what a client reads from one connection.
 const maxBytes = 64 << 10

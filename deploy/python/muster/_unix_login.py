@@ -26,6 +26,8 @@ _MAX_BYTES = 64 << 10
 _RENEWALS_PER_LIFE = 5
 # Seconds: the wait for an agent that restarts, the pause between calls to it, and the bound of one request for a token.
 _PATIENCE, _PAUSE, _RENEWAL_TIMEOUT = 5.0, 0.2, 30.0
+# Seconds for which the agent gives the same token to all processes of a user.
+_ANSWER_VALID = 1.0
 
 
 class NoToken(OSError):
@@ -144,6 +146,9 @@ class UnixLogin:
     def _ask(self) -> None:
         try:
             answer = _call(self._follow, _RENEWAL_TIMEOUT)
+            if self._is_doubted and answer.get("token") == self._token:
+                time.sleep(_ANSWER_VALID)  # then the agent asks the leader again
+                answer = _call(self._follow, _RENEWAL_TIMEOUT)
             if not answer:
                 raise NoToken(f"cannot log in: the agent of another cluster now serves {_PATH}")
             if "token" not in answer:

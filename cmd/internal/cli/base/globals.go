@@ -161,7 +161,7 @@ func (c *Globals) WithClient(cmd *cobra.Command, do func(*client.Client) error) 
 	if world, ok := c.worldOfPass(); ok {
 		return rank{c: c, cmd: cmd, world: world, pass: muster}.run(do)
 	}
-	err = withSecretHint(muster, c.withLoginHint(do(muster)))
+	err = c.withUnixLoginHint(muster, c.withLoginHint(do(muster)))
 	return c.withTitleHint(cmd, muster.Cluster(), err)
 }
 

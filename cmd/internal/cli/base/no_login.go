@@ -48,17 +48,34 @@ func (c *Globals) withLoginHint(err error) error {
 	return err
 }
 
-// withSecretHint explains err if the user's own secret, which `muster dev` or `muster run` may have
-// left long ago, has kept a client from using the Unix login.
-func withSecretHint(muster *client.Client, err error) error {
+// withUnixLoginHint explains err if something has kept a client from using the Unix login: a stored
+// login, a secret that `muster dev` or `muster run` has left long ago, or an agent that is down.
+func (c *Globals) withUnixLoginHint(muster *client.Client, err error) error {
 	missesCluster := errors.Is(err, client.ErrNoAnswer) || client.Unrecognized(err)
-	if !missesCluster || os.Getuid() == 0 || muster.SecretFile() != tlsconf.UserSecretPath() || !loginsocket.IsOffered() {
+	hasChosen := c.namesCredential() || os.Getenv("MUSTER_TOKEN") != "" || c.isInsecure()
+	if !missesCluster || hasChosen || os.Getuid() == 0 || !loginsocket.IsOffered() {
 		return err
 	}
-	if _, missing := os.Stat(muster.SecretFile()); missing != nil {
+	secret := muster.SecretFile()
+	logins, _ := client.ReadLogins(client.LoginsPath())
+	switch {
+	case secret == "" && len(logins) > 0 && client.Unrecognized(err):
+		return fmt.Errorf("%w; your stored login takes precedence over your Unix login, so run 'muster logout' to use that", err)
+	case secret != tlsconf.UserSecretPath():
 		return err
+	case c.hasSecret():
+		return fmt.Errorf("%w; %s takes precedence over your Unix login, so remove it to use this machine's cluster", err, secret)
+	case !agentAnswers():
+		return fmt.Errorf("%w; you have no Unix login either, since the agent of this machine does not answer at %s", err, loginsocket.Path)
 	}
-	return fmt.Errorf("%w; %s takes precedence over your Unix login, so remove it to use this machine's cluster", err, muster.SecretFile())
+	return err
+}
+
+func agentAnswers() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_, err := loginsocket.Call(ctx, func(loginsocket.Greeting) bool { return false })
+	return err == nil
 }
 
 // hasSecret reports whether the caller can read a cluster's secret, and so needs no invitation. A

@@ -51,7 +51,7 @@ func (f *hostFlags) newLogins(muster *client.Client, shared *machine.User, log h
 	hostname, _ := os.Hostname() // The name only labels the logins.
 	return logins.New(logins.Config{
 		Client: muster, Machine: cmp.Or(f.machine, hostname), Shared: shared.Uid, Lifetime: f.loginLifetime, Logger: log,
-		IsLoginNode: f.loginNode,
+		StateDir: f.stateDir, IsLoginNode: f.loginNode,
 	})
 }
 

@@ -32,7 +32,7 @@ const (
 	// With user namespaces, one person has thousands of ids.
 	maxStrangers = 256
 	// answerValid is how long an answer is reused.
-	answerValid = time.Second
+	answerValid = loginsocket.AnswerValid
 	// requestTimeout and maxRequestBytes bound a request, and vouchTimeout the wait for a leader.
 	requestTimeout, vouchTimeout = 5 * time.Second, 10 * time.Second
 	maxRequestBytes              = 1 << 10
@@ -168,10 +168,15 @@ func (c *callers) serve(ctx context.Context, conn net.Conn, one *caller) {
 	_ = messages.Encode(answer) // the caller may have gone
 }
 
-// answer logs a caller in, or returns its recent answer.
+// answer logs a caller in, or returns its recent answer. An administrator may just have removed the
+// cause of a refusal, so a request that comes after one waits for the next answer.
 func (c *callers) answer(ctx context.Context, one *caller) loginsocket.Answer {
+	asked := time.Now()
 	one.mu.Lock()
 	defer one.mu.Unlock()
+	if isRefusal := one.answer.Error != "" && !one.answer.Retry; isRefusal && one.answered.Before(asked) {
+		time.Sleep(answerValid - time.Since(one.answered))
+	}
 	if time.Since(one.answered) >= answerValid {
 		one.answer = c.logIn(ctx, one.uid)
 		one.answered = time.Now()

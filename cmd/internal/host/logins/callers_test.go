@@ -90,6 +90,19 @@ func TestCallers_ShareARecentAnswer(t *testing.T) {
 	})
 }
 
+func TestCallers_RepeatNoRefusalToALaterRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		began := time.Now()
+		f.refusal = rpcstatus.New(musterv1.Reason_REASON_NOT_ALLOWED, "revoked")
+		f.ask(ann, "{}\n")
+		f.refusal = nil
+		time.Sleep(answerValid / 2)
+		answer, _ := f.ask(ann, "{}\n")
+		require.Equal(t, "of 1001", answer.Token)
+		require.Equal(t, answerValid, time.Since(began), "the leader is asked no more often")
+	})
+}
+
 func TestCallers_FloodsAndSlowLookupsDelayNobodyElse(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		f.ask(ann, "{}\n")

@@ -3,8 +3,10 @@ package logins
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -28,6 +30,8 @@ type Config struct {
 	Client *client.Client
 	// Machine is the name of this machine, for the audit events.
 	Machine string
+	// StateDir tells this agent from the others on its machine.
+	StateDir string
 	// Shared is the id of the --user. Anybody's jobs may run as that account, so it cannot log in.
 	Shared uint32
 	// Lifetime of the tokens; 0 = the default of the servers.
@@ -65,9 +69,13 @@ func New(cfg Config) *Service {
 // Status says in a few words whether users can log in.
 func (s *Service) Status() string { return s.status.Load().(string) }
 
-// Run follows the cluster's answers until ctx ends. While no server answers, the last answer holds.
+// Run follows the cluster's answers until ctx ends. While no server answers, the last answer holds,
+// also through a restart of the agent.
 func (s *Service) Run(ctx context.Context) {
 	defer s.stopServing()
+	if fingerprint := s.cfg.Client.Fingerprint(); fingerprint != "" && wasLeftBy(s.cfg.StateDir) {
+		s.serve(ctx, fingerprint)
+	}
 	for {
 		pause := s.poll(ctx)
 		select {
@@ -96,8 +104,7 @@ func (s *Service) poll(ctx context.Context) time.Duration {
 		}
 		return retryPause
 	case me.GetMayVouch():
-		s.greeting.Store(&loginsocket.Greeting{Servers: s.cfg.Client.Servers(), Fingerprint: me.GetFingerprint()})
-		s.serve(ctx)
+		s.serve(ctx, me.GetFingerprint())
 	default:
 		s.switchOff("that needs a rule from 'muster access group', and an identity with --logins")
 	}
@@ -105,11 +112,12 @@ func (s *Service) poll(ctx context.Context) time.Duration {
 }
 
 // serve takes the socket, unless this agent has it already.
-func (s *Service) serve(ctx context.Context) {
+func (s *Service) serve(ctx context.Context, fingerprint string) {
+	s.greeting.Store(&loginsocket.Greeting{Servers: s.cfg.Client.Servers(), Fingerprint: fingerprint})
 	s.isOff = false
 	if s.socket == nil || !s.socket.isInPlace() {
 		s.stopServing()
-		taken, err := takeSocket()
+		taken, err := takeSocket(s.cfg.StateDir)
 		if err != nil {
 			s.report(hclog.Warn, "cannot serve Unix logins: "+err.Error())
 			return
@@ -150,7 +158,9 @@ func (s *Service) report(level hclog.Level, status string, details ...any) {
 
 // vouch asks the leader for a token.
 func (s *Service) vouch(ctx context.Context, u *machine.User) (*musterv1.VouchResponse, error) {
+	// A request cannot contain a name that is not UTF-8, and neither can a rule.
+	groups := slices.DeleteFunc(slices.Clone(u.GroupNames), func(name string) bool { return !utf8.ValidString(name) })
 	return s.cfg.Client.Cluster().Vouch(ctx, &musterv1.VouchRequest{
-		UnixUser: u.Name, Groups: u.GroupNames, Machine: s.cfg.Machine, LifetimeNs: int64(s.cfg.Lifetime),
+		UnixUser: u.Name, Groups: groups, Machine: s.cfg.Machine, LifetimeNs: int64(s.cfg.Lifetime),
 	})
 }

@@ -12,7 +12,8 @@ import (
 )
 
 // The socket belongs to the agent that holds the lock on lockPath. The kernel frees that lock at a
-// crash and at an upgrade, so the next agent that asks gets it, and replaces the stale socket.
+// crash and at an upgrade, so the next agent that asks gets it, and replaces the stale socket. The
+// lock's file names the state directory of its last holder, which may continue without asking.
 //
 // The directory is never removed, since the containers of jobs have it mounted. So it is not a
 // RuntimeDirectory of systemd.
@@ -33,13 +34,16 @@ type socket struct {
 }
 
 // takeSocket listens on the socket, or returns errTaken.
-func takeSocket() (*socket, error) {
+func takeSocket(stateDir string) (*socket, error) {
 	if os.Mkdir(loginsocket.Dir, 0o755) == nil {
 		_ = os.Chmod(loginsocket.Dir, 0o755) // whatever the umask is
 	}
 	lock, err := takeLock()
 	if err != nil {
 		return nil, err
+	}
+	if lock.Truncate(0) == nil {
+		_, _ = lock.WriteString(stateDir) // after an error, the next agent waits for the cluster's answer
 	}
 	_ = os.Remove(newPath) // a crash may have left it
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: newPath})
@@ -92,6 +96,15 @@ func (s *socket) close() {
 	// A child between fork and exec shares the descriptor, so closing it may not free the lock yet.
 	_ = unix.Flock(int(s.lock.Fd()), unix.LOCK_UN)
 	_ = s.lock.Close()
+}
+
+// wasLeftBy reports whether the socket exists, and the agent with a state directory served it last.
+func wasLeftBy(stateDir string) bool {
+	if !loginsocket.IsOffered() {
+		return false
+	}
+	holder, err := os.ReadFile(lockPath)
+	return err == nil && string(holder) == stateDir
 }
 
 // removeAbandonedSocket removes the socket, unless another agent serves it.

@@ -258,3 +258,81 @@ func TestUnixLogin_AgentsShareAMachine(t *testing.T) {
 	m.awaitLogin("ann")
 	m.awaitRefusal("root", "muster host --login-node --user jobs --slots 2", "--slots has no effect")
 }
+
+func TestUnixLogin_FollowsChangesOfAccess(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	lab := newLabMachine(t, OneServer(t))
+	lab.allowResearch()
+	lab.setGroups(labGroups + "b\xfcro:x:43101:ann\n") // a name in Latin-1 keeps nobody out
+	lab.agent("front", "--login-node")
+	lab.awaitLogin("ann")
+	add := func(name, user string) string {
+		return lab.must("access", "add", name, "--role", "user", "--team", "lab", "--unix-user", user)
+	}
+
+	// The agent still has ann's earlier token.
+	lab.must("access", "revoke", "ann")
+	add("ann", "ann")
+	lab.mustAs("ann", "muster whoami")
+
+	invitation := add("bob@example.org", "bob")
+	lab.mustAs("bob", "echo "+invitation+" >invitation; muster login invitation")
+	lab.must("access", "add", "bob@example.org", "--role", "reader")
+	lab.shows(`bob +bob@example.org +demoted to reader`, "access", "group")
+	lab.awaitRefusal("bob", "XDG_CONFIG_HOME=$PWD/empty muster whoami", "was demoted to the role reader")
+	add("bob@example.org", "bob") // this ends his stored token
+	lab.awaitRefusal("bob", "muster whoami", "run 'muster logout'")
+	require.Contains(t, lab.mustAs("bob", "muster logout && muster whoami"), "You are bob@example.org")
+
+	t.Run("Python gets a new token", func(t *testing.T) {
+		m := lab.in(t)
+		python := m.python("renews", `from unittest import mock
+from muster import _unix_login
+login = _unix_login.UnixLogin()
+first = login.token(60)
+login.doubt()
+with mock.patch.object(_unix_login, "_call", side_effect=[{"token": t, "seconds": 60} for t in (first, "next")]):
+    print(login.token(60))
+`)
+		require.Equal(t, "next", m.mustAs("ann", python))
+	})
+}
+
+func TestUnixLogin_AgentRestartsDuringAnOutage(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	m := newLabMachine(t, OneServer(t))
+	m.allowResearch()
+	agent := m.agent("front", "--login-node")
+	m.awaitLogin("ann")
+	m.Servers[0].Kill()
+	agent.Kill()
+	agent.Again()
+	m.Eventually("a command that blames the servers", func() bool {
+		const noAnswer = 3
+		code, out := m.as("ann", "muster whoami --timeout 1s")
+		return code == noAnswer && strings.Contains(out, m.Servers[0].Address)
+	})
+	m.Servers[0].Start()
+	m.awaitLogin("ann")
+}
+
+func TestUnixLogin_StoppedAgentBlocksNoOtherCluster(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	m := newLabMachine(t, OneServer(t))
+	m.allowResearch()
+	agent := m.agent("front", "--login-node")
+	m.awaitLogin("ann")
+	agent.Stop()
+	address, err := need.FreeAddresses(1)
+	require.NoError(t, err)
+
+	bob := m.background("bob", "bob", "muster whoami --servers "+m.Addresses())
+	eve := m.background("eve", "eve", "muster whoami --timeout 1m --servers "+address[0])
+	require.NotZero(t, bob.Ended())
+	require.Contains(t, bob.Log(), "no Unix login either, since the agent of this machine does not answer")
+	m.background("eve", "server", "exec muster server --min-free -1 --listen "+address[0]) // it creates her secret
+	require.Zero(t, eve.Ended(), eve.Log())
+}
