@@ -179,8 +179,13 @@ func (l *queueListing) row(i int, row *musterv1.QueuedWorld, overview fsm.QueueO
 	if l.plan.AwaitsTurn(i) {
 		row.Obstacle = musterv1.JobSummary_OBSTACLE_TURN
 	}
-	row.Shortage, _ = l.plan.Shortage(i)
-	return fsm.Redact(row)
+	shortage, whyNever := l.plan.Shortage(i)
+	row.Shortage = shortage
+	row = fsm.Redact(row)
+	if whyNever != "" {
+		row.Why = fsm.DoesNotFit
+	}
+	return row
 }
 
 // askedPositions yields the indexes of a queue from one on, in order. With names, it visits only

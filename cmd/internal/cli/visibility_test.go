@@ -34,6 +34,7 @@ func TestVisibility_OthersSeeTheSameStateAndKindOfReason(t *testing.T) {
 		p.prints(t, "squeue -h -t all -Si -o %T:%r",
 			"PENDING:BadConstraints\nPENDING:BadConstraints\nCANCELLED:None\nCANCELLED:DependencyNeverSatisfied\n")
 	}
+	p.expect(t, "queue", 0, `#1 [^\n]* does not fit the present hosts or limits\n`)
 	p.expect(t, "jobs --all", 0, `#1 [^\n]* cannot start; does not fit the present hosts or limits\n`)
 }
 
