@@ -206,6 +206,17 @@ func TestForecast_ATimeThatHasPassedIsNotShown(t *testing.T) {
 	require.Nil(t, f.describe(forecast.Times{ExpectedNs: int64(time.Minute)}, 0))
 }
 
+func TestForecast_ATimelineIsCutIfItOutlastsTheRun(t *testing.T) {
+	known := forecasts{result: &forecast.Forecast{StaysUntilNs: int64(90 * time.Minute)}}
+	read := fsm.StepReader(func(func(*fsm.State)) error { return nil })
+	for span, isCut := range map[time.Duration]bool{time.Hour: false, 2 * time.Hour: true} {
+		listing := &queueListing{q: &musterv1.QueueRequest{Timeline: &musterv1.TimelineRequest{SpanNs: int64(span)}}}
+		timeline, err := listing.timeline(read, known)
+		require.NoError(t, err)
+		require.Equal(t, isCut, timeline.Cut, span)
+	}
+}
+
 // A slow read of the state makes each run cost a second of the budget.
 func TestForecastJob_AScriptDelaysOthersByOneRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -62,7 +62,11 @@ func (l *queueListing) timeline(read fsm.StepReader, known forecasts) (*musterv1
 		Timeline: &musterv1.Timeline{FromUnixMs: known.wallMs, Columns: timelineColumns},
 		nowNs:    known.nowNs, rights: l.rights, showsPool: l.showsPool, hosts: hosts, stays: known.result.Stays,
 	}
-	return d.draw(time.Duration(l.q.Timeline.SpanNs)), err
+	d.draw(time.Duration(l.q.Timeline.SpanNs))
+	if untilNs := known.result.StaysUntilNs; untilNs != 0 && untilNs < d.nowNs+d.SpanNs {
+		d.Cut = true // Otherwise the hosts would seem to be idle after that time.
+	}
+	return d.Timeline, err
 }
 
 // draw fills the timeline. It covers at least the wanted span, or chooses one if that is 0.
