@@ -480,15 +480,16 @@ func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 	}
 }
 
-// viewSummaryOfJob is summarizeJob for a reader. That takes the default time limit of a team from
-// the worlds of a job, and a job that waits for others has none yet.
+// viewSummaryOfJob is summarizeJob for a reader. That has the greatest time limit in the spec and
+// the worlds. But a request may have lowered the limit, and a future world may get a default.
 func (s *State) viewSummaryOfJob(j *job) *musterv1.JobSummary {
 	v := s.summarizeJob(j)
-	if j.isArray() && !j.hasEnded() {
+	switch {
+	case j.hasEnded():
+	case j.isArray():
 		v.TimeLimitNs = s.commonTimeLimit(j, int(v.Parts.Waiting+v.Parts.Running))
-	}
-	if !j.hasEnded() && j.awaitsOthers() {
-		s.raiseToDefaultLimit(v, j)
+	default:
+		v.TimeLimitNs = s.greatestTimeLimit(j)
 	}
 	return v
 }
