@@ -65,7 +65,8 @@ func (r Request) askWhatIf(
 func (r Request) noteWhatIf(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), min(c.Timeout, whatIfPatience))
 	defer cancel()
-	answer, err := r.askWhatIf(ctx, cluster, &musterv1.ForecastJobRequest{Advise: true})
+	question := &musterv1.ForecastJobRequest{Advise: true}
+	answer, err := r.askWhatIf(ctx, cluster, question)
 	log := cmd.ErrOrStderr()
 	switch {
 	case base.DetailOf(err).GetCode() == musterv1.Detail_CODE_SPEC_DIFFERS:
@@ -76,6 +77,8 @@ func (r Request) noteWhatIf(c *base.Globals, cmd *cobra.Command, cluster *client
 	case err != nil:
 		parse.Warn(log, render.OneLine(err.Error()))
 	case answer != nil:
+		beginUnixMs := max(question.GetWorld().GetDeferral().GetBeginUnixMs(), question.GetJob().GetDeferral().GetBeginUnixMs())
+		answer.Forecast = render.WithBegin(answer.Forecast, beginUnixMs)
 		for _, note := range render.WhatIfNotes(answer) {
 			fmt.Fprintln(log, "muster:", note)
 		}

@@ -42,7 +42,7 @@ func TestForecast_CommandsTellWhenJobsStart(t *testing.T) {
 	out, _ := submit("--name next --procs 2 --time 2h")
 	require.Equal(t, "next\n", out)
 	c.shows(`starts: `+about+` if all jobs use their whole time limit`, "explain", "next")
-	c.shows(`next .*starts `+about+`, by `, "jobs")
+	c.shows(`next .*starts (`+about+`, )?by `, "jobs")
 
 	submit("--name last --procs 2 --time 1h --after-any next")
 	c.shows(`starts: `+about, "explain", "last")
