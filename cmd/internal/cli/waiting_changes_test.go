@@ -48,6 +48,7 @@ func TestScontrol_ChangesTheLimitOfAllRoles(t *testing.T) {
 	id = p.sbatch(t, "--hold -t 60 -d singleton")
 	p.become(t, "root")
 	p.must(t, "scontrol update TimeLimit=30 JobId="+id)
+	p.become(t, "cat")
 	p.expect(t, "jobs -o csv", 0, ",1800,")
 }
 
