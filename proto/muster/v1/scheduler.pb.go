@@ -716,9 +716,9 @@ type SetTimeLimitRequest struct {
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	// The new limit, which includes the time that the world has run; 0 = none.
 	TimeLimitNs int64 `protobuf:"varint,3,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
-	// `world` may also name a task that has no world yet, an array, or a job of roles that has no
-	// hosts. For a job, the request changes its future worlds and those without hosts. `generation`
-	// is then that of the job.
+	// `world` may also name a task that has no world yet, an array, or a job of roles of which
+	// something waits. For a job, the request changes its future worlds and those without hosts.
+	// `generation` is then that of the job.
 	IncludeWaiting bool `protobuf:"varint,711,opt,name=include_waiting,json=includeWaiting,proto3" json:"include_waiting,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1332,9 +1332,9 @@ type QueueResponse struct {
 	// With QueueRequest.overview, on the first page.
 	Holders *GPUHolders `protobuf:"bytes,731,opt,name=holders,proto3" json:"holders,omitempty"`
 	// With QueueRequest.overview, on the first page: the jobs that wait outside the queue because of
-	// a hold, a begin time or the limit of their array. They have no position. The tasks of an array
-	// that wait for the same reason share a row, unless the request names them. At most 1,000, or
-	// page_size. Here, QueueRequest.worlds may also name jobs.
+	// a hold, a begin time, a dependency or the limit of their array. They have no position. The
+	// tasks of an array that wait for the same reason share a row, unless the request names them. At
+	// most 1,000, or page_size. Here, QueueRequest.worlds may also name jobs.
 	Deferred []*QueuedWorld `protobuf:"bytes,732,rep,name=deferred,proto3" json:"deferred,omitempty"`
 	// Number of all such rows that the caller may see.
 	TotalDeferred uint32 `protobuf:"varint,733,opt,name=total_deferred,json=totalDeferred,proto3" json:"total_deferred,omitempty"`
