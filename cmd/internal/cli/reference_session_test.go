@@ -217,7 +217,7 @@ func (s *session) read() {
 	s.runs("head -1 train.csv")
 	s.hidden(func() { s.runs("rm train.csv") })
 	s.command("shell")
-	s.runs("muster shell --cpus 8 --memory 32G --dry-run | grep 'per rank'")
+	s.runs("muster shell --cpus 8 --memory 32G --dry-run 2>&1 | grep 'per rank'")
 	s.command("exec")
 	s.runs("muster exec train/1 -- printenv RANK LR")
 	s.runs("muster exec train --all --parallel 1 -- ls")

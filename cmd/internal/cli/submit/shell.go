@@ -42,7 +42,7 @@ is scheduled, you are notified immediately, and again five minutes before the dr
 The exit code is the shell's exit code, 124 if the job reaches its time limit, or 93 if the job ends for
 another reason, such as a preemption or a restore. The job is never requeued.`,
 		Example: `  muster shell --gpus 1 --time 2h
-  muster shell --cpus 8 --memory 32G --dry-run | grep 'per rank'`,
+  muster shell --cpus 8 --memory 32G --dry-run 2>&1 | grep 'per rank'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := shellRequest(f, cmd, args)
 			switch {
