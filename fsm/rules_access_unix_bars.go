@@ -45,7 +45,6 @@ func (s *State) barFrom(rec *musterv1.AccessRecord) *musterv1.UnixBar {
 	if rec.GetGrant().GetUnixUser() == "" || rec.BarLifted || s.isValidIdentity(rec) {
 		return nil
 	}
-	// Omits DemotedTo.
 	return &musterv1.UnixBar{UnixUser: rec.Grant.UnixUser, Identity: rec.Name, Team: rec.Grant.Team, RevokedBy: rec.RevokedBy}
 }
 
@@ -55,7 +54,6 @@ func barFromDemotion(rec *musterv1.AccessRecord, role musterv1.Grant_Role) *must
 	if rec.Grant.GetUnixUser() == "" || mayHaveUnixUser(role) {
 		return nil
 	}
-	// Omits RevokedBy.
 	return &musterv1.UnixBar{UnixUser: rec.Grant.UnixUser, Identity: rec.Name, Team: rec.Grant.Team, DemotedTo: role}
 }
 

@@ -336,7 +336,11 @@ func (j *job) summarizeRoles(v *musterv1.JobSummary) {
 // raiseToDefaultLimit adds the team's default time limit to the summary of a job without worlds.
 func (s *State) raiseToDefaultLimit(v *musterv1.JobSummary, j *job) {
 	for _, r := range j.roles {
-		v.TimeLimitNs = max(v.TimeLimitNs, s.timeLimitOfNewWorlds(r))
+		spec := r.spec().World
+		takesDefault := spec.TimeLimitNs == 0 && spec.Exec != nil && !OnlyReserved(spec)
+		if takesDefault {
+			v.TimeLimitNs = max(v.TimeLimitNs, s.termsOf(j).TimeLimitNs)
+		}
 	}
 }
 

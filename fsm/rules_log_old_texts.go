@@ -115,3 +115,8 @@ func (s *State) rewordLackOfRights(refusal *musterv1.Refusal) *musterv1.Refusal 
 	refusal.Message = phrasesOnRights.Replace(refusal.Message)
 	return refusal
 }
+
+// withoutJobName rewords a refusal for a job that was never created, and so has no name.
+func withoutJobName(message, name string) string {
+	return strings.NewReplacer("job "+name+" ", "the job ", "world "+name+" ", "the job ").Replace(message)
+}

@@ -122,9 +122,8 @@ func (r *Rehearsal) submit(o *Outline) (out *musterv1.Outcome) {
 		asked, name = q.GetSpec().GetWorld(), s.nameWorld(o.rights, q).name
 		out = s.applyUpsertWorld(q)
 	}
-	if refusal := out.GetRefusal(); refusal != nil && name != asked { // Nobody knows that name.
-		unnamed := strings.NewReplacer("job "+name+" ", "the job ", "world "+name+" ", "the job ")
-		refusal.Message = unnamed.Replace(refusal.Message)
+	if refusal := out.GetRefusal(); refusal != nil && name != asked { // The caller has never seen that name.
+		refusal.Message = withoutJobName(refusal.Message, name)
 	}
 	r.obey()
 	return out
@@ -135,7 +134,6 @@ func (r *Rehearsal) submit(o *Outline) (out *musterv1.Outcome) {
 // that follow. After an error, the rehearsal must not be used again.
 func (r *Rehearsal) Play(atNs int64, completed []uint64, commands ...*musterv1.Command) (Effects, error) {
 	s := r.State
-	// Omits Format, RaftTerm.
 	e := &musterv1.Entry{
 		Epoch:    s.core.Epoch,
 		StampNs:  atNs,

@@ -32,7 +32,7 @@ var pathCalls = map[string]int{
 	"logs/copy": 5, "logs/excerpt": 3, "logs/logs": 22, "logs/series": 2,
 	"logs/powercut": 1, "logs/stored": 5, "logs/tracker": 3, "machine/accounts": 2, "machine/disk": 10, "machine/disk_linux": 3,
 	"machine/local": 13, "machine/local_keepers": 1, "machine/local_run_files": 12, "scratch/cleaner": 6, "scratch/scratch": 5,
-	"logins/socket": 9, "statedir/shared": 3, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 4,
+	"logins/socket": 10, "statedir/shared": 3, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 4,
 	"images/blobs": 4, "images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 4,
 	"collectives/watch": 4, "cores/topology": 2, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,

@@ -192,7 +192,7 @@ func (p *randomPool) submitDeferred(user, name string, deferral *musterv1.Deferr
 	p.submit(command)
 }
 
-// runUntilIdle lets time pass until no world has run for so long that none will start any more.
+// runUntilIdle lets time pass until no world has run for so long that no further one will start.
 func (p *randomPool) runUntilIdle() {
 	for idle := time.Duration(0); idle <= longestDelay; idle += time.Minute {
 		p.Run(time.Minute)

@@ -100,7 +100,7 @@ func warningOfDefaultPartition(ctx context.Context, cluster *client.Cluster, req
 	pool, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Labels: []*musterv1.Label{{Key: partitionLabel, Value: partition}}})
 	switch {
 	case err != nil:
-		return fmt.Sprintf("cannot tell whether a host has the partition %s: %v; see 'muster sinfo'", partition, err)
+		return fmt.Sprintf("cannot check whether a host has the partition %s: %v; see 'muster sinfo'", partition, err)
 	case len(pool.GetHosts()) == 0:
 		return fmt.Sprintf("no host has the label %s=%s, so jobs cannot use that default; see 'muster sinfo'", partitionLabel, partition)
 	}
