@@ -9,7 +9,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 from unittest import mock
 
@@ -89,12 +89,17 @@ def public_names(package: ModuleType) -> Iterator[str]:
             yield from parameters(name, value)
 
 
+def takes_only_options(function: FunctionType) -> bool:
+    """Return whether each parameter is a keyword with a default."""
+    return all(p.kind is p.KEYWORD_ONLY and p.default is not p.empty for p in inspect.signature(function).parameters.values())
+
+
 def variables(package: ModuleType, environment: Environment) -> Iterator[str]:
     """Call all that needs no cluster, and yield the variables that it reads."""
     yield from (f"muster reads {variable}" for variable in environment.read)
     for public in package.__all__:
         value = getattr(package, public, None)
-        if public in ("Client", "address") or inspect.isfunction(value) and not inspect.signature(value).parameters:
+        if public in ("Client", "address") or inspect.isfunction(value) and takes_only_options(value):
             environment.read.clear()
             with contextlib.suppress(package.ConfigError):
                 getattr(package, public)(*(["role"] if public == "address" else []))
