@@ -171,6 +171,7 @@ class Requests(unittest.TestCase):
         with mock.patch.dict(os.environ, MUSTER_WORLD="own", MUSTER_SERVERS=self.server.address, MUSTER_INSECURE="1", MUSTER_TOKEN=""):
             muster.requeue()
         self.assertEqual([("other", True, True), ("own", True, True)], sent)
+        self.server.answers["Status"] = lambda *_: api.StatusResponse(leader={"node": "n1"}, state={"machine_version": self.rules})
         with self.assertRaisesRegex(muster.Refused, "version 7"):
             self.client.requeue("other", hold=True)
 
