@@ -62,8 +62,11 @@ func (f *fakeTerm) Resign(string)                                { f.resigned++;
 func (f *fakeTerm) OldestInFlight() (time.Time, bool)            { return time.Time{}, false }
 func (f *fakeTerm) ReadBarrier(context.Context) error            { return nil }
 func (f *fakeTerm) Read(read func(*fsm.State)) {
-	if f.duringRead != nil {
-		f.duringRead()
+	f.mu.Lock()
+	duringRead := f.duringRead
+	f.mu.Unlock()
+	if duringRead != nil {
+		duringRead()
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

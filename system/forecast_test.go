@@ -70,6 +70,13 @@ func (p *gpuPool) createForAnHour(name string) {
 	p.Create("red", "ann", spec)
 }
 
+// locked makes a change beside the leader's goroutine, which its timer may wake at any time.
+func (p *gpuPool) locked(change func()) {
+	p.term.mu.Lock()
+	defer p.term.mu.Unlock()
+	change()
+}
+
 func (p *gpuPool) forecastOf(name string) *musterv1.Forecast {
 	return p.term.sys.Forecasts(p.t.Context(), "")(p.State.Generation(name), name)
 }
@@ -92,7 +99,7 @@ func TestForecast_RunsOnlyOnDemand(t *testing.T) {
 		require.EqualValues(t, 1, p.term.sys.Stats().Forecasts, "all callers share a run")
 
 		synctest.Wait()
-		p.createForAnHour("w3")
+		p.locked(func() { p.createForAnHour("w3") })
 		time.Sleep(time.Second)
 		require.EqualValues(t, 1, p.term.sys.Stats().Forecasts, "a change alone costs nothing")
 		require.InDelta(t, 3*time.Hour, waitUntil(p.forecastOf("w3").GetLateUnixMs()), float64(5*time.Minute))
@@ -117,7 +124,7 @@ func TestForecast_CallersDoNotWaitForASlowRun(t *testing.T) {
 		require.EqualValues(t, 1, p.term.sys.Stats().Forecasts, "it finishes although its caller has left")
 
 		synctest.Wait()
-		p.createForAnHour("w3")
+		p.locked(func() { p.createForAnHour("w3") })
 		overdraw()
 		began = time.Now()
 		require.Positive(t, p.forecastOf("w1").GetAgeNs(), "the last run serves")
@@ -134,16 +141,16 @@ func TestForecast_ScoresTheFirstForecastOfEachJob(t *testing.T) {
 		pass := func(d time.Duration) {
 			time.Sleep(d)
 			synctest.Wait()
-			p.Run(d)
+			p.locked(func() { p.Run(d) })
 		}
 		p.forecastOf("w1") // expects w1 in an hour, and w2 in two
 
 		pass(45 * time.Minute)
-		p.Exit("w0", 0)
-		p.Stop("cancelled")
+		p.locked(func() { p.Exit("w0", 0) })
+		p.locked(func() { p.Stop("cancelled") })
 		p.forecastOf("w2") // a better forecast does not replace the first
 		pass(time.Minute)
-		p.Exit("w1", 0)
+		p.locked(func() { p.Exit("w1", 0) })
 		pass(2 * scoreInterval)
 
 		stats := p.term.sys.Stats()
@@ -153,7 +160,8 @@ func TestForecast_ScoresTheFirstForecastOfEachJob(t *testing.T) {
 
 		time.Sleep(scoreInterval)
 		synctest.Wait()
-		p.term.duringRead = func() { t.Error("the leader reads the state although no job awaits its score") }
+		fail := func() { t.Error("the leader reads the state although no job awaits its score") }
+		p.locked(func() { p.term.duringRead = fail })
 		time.Sleep(time.Hour)
 	})
 }
@@ -164,13 +172,14 @@ func TestForecast_APanicInTheScoreEndsNeitherTheLeaderNorTheForecasts(t *testing
 		p.forecastOf("w1")
 		synctest.Wait()
 		var panics atomic.Int32
-		p.term.duringRead = func() {
+		panicInScore := func() {
 			if bytes.Contains(debug.Stack(), []byte("scoreForecasts")) {
 				panics.Add(1)
 				panic("a bug")
 			}
 		}
-		p.createForAnHour("w3")
+		p.locked(func() { p.term.duringRead = panicInScore })
+		p.locked(func() { p.createForAnHour("w3") })
 		time.Sleep(5 * scoreInterval)
 		require.EqualValues(t, 1, panics.Load(), "between runs")
 		require.NotNil(t, p.forecastOf("w3"))
