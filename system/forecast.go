@@ -244,14 +244,10 @@ func (f forecasts) unixMs(startNs int64) int64 {
 func (s *System) Forecasts(ctx context.Context, pageToken string) func(generation uint64, name string) *musterv1.Forecast {
 	ask := sync.OnceValue(func() forecasts {
 		l, err := s.admitted()
-		switch {
-		case err != nil || !l.schedules:
+		if err != nil || !l.schedules {
 			return forecasts{}
-		case pageToken != "":
-			l.requestForecast()
-			return l.lastForecast()
 		}
-		return l.askForecast(ctx)
+		return l.forecastsOfPage(ctx, pageToken == "")
 	})
 	return func(generation uint64, name string) *musterv1.Forecast {
 		if generation == 0 {

@@ -44,7 +44,7 @@ func (s *System) Queue(
 	}
 	var known forecasts
 	if q.GetForecast() || q.GetTimeline() != nil { // this may wait, so the plan is read afterwards
-		known = l.forecastsOfPage(ctx, from)
+		known = l.forecastsOfPage(ctx, from == 0)
 	}
 	plan, err := l.currentPlan(ctx)
 	wasCut := errors.Is(err, errNoPlan) && plan.Cut // a plan that was cut lacks only some reasons
@@ -62,8 +62,8 @@ func (s *System) Queue(
 }
 
 // forecastsOfPage returns the forecasts for a page. Only the first page waits for them.
-func (l *leadership) forecastsOfPage(ctx context.Context, from int) forecasts {
-	if from == 0 {
+func (l *leadership) forecastsOfPage(ctx context.Context, isFirst bool) forecasts {
+	if isFirst {
 		return l.askForecast(ctx)
 	}
 	l.requestForecast()
