@@ -63,7 +63,9 @@ func TestJobList(t *testing.T) {
 		p := s.enter(axe)
 		p.see(".jobs tbody tr:only-child", "sweep", "10 waiting", "1 GPU", "no host in service meets its requirements")
 		p.click(".chip", "All")
-		p.see(".jobs tr", "5 ranks5 GPUsgpu-", " of 4hannvision", "3 GPUsstarts by ")
+		p.see(".jobs tr", "5 ranks5 GPUsgpu-", " of 4hannvision")
+		// The forecast is only shown if it falls into another minute than the reservation.
+		p.until(`/3 GPUsstarts (about [^,]+, )?by /.test(document.querySelector(".jobs").textContent)`)
 		s.cue("speech.1.fail", traceback)
 		p.see(".jobs .reason", lastLine)
 		p.accessible("all")
