@@ -89,6 +89,9 @@ func (s *State) viewJob(j *job) *musterv1.JobView {
 func (s *State) viewJobInFull(rights Rights, j *job) *musterv1.JobView {
 	v := s.viewJob(j)
 	v.Spec = viewJobSpec(rights, j)
+	if j.isArray() && !j.hasEnded() {
+		v.NewTaskTimeLimitNs = new(s.timeLimitOfNewWorlds(j.roles[0]))
+	}
 	v.Account = j.rec.Totals.GetAccount()
 	for _, w := range j.worlds() {
 		v.Account = addAccounts(v.Account, timeAccount(w.rec, s.core.ClockNs))

@@ -2015,7 +2015,8 @@ class JobView(Message):
     trouble: Trouble
     forecast: Forecast
     deferral: Deferral
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ..., trouble: Trouble | None = ..., forecast: Forecast | None = ..., deferral: Deferral | None = ...) -> None: ...
+    new_task_time_limit_ns: b.int
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ..., trouble: Trouble | None = ..., forecast: Forecast | None = ..., deferral: Deferral | None = ..., new_task_time_limit_ns: b.int | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str

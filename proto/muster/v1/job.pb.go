@@ -958,9 +958,12 @@ type JobView struct {
 	// As JobSummary.forecast.
 	Forecast *Forecast `protobuf:"bytes,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	// The hold and the begin time of a living job. A task that has a world may have others.
-	Deferral      *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Deferral *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
+	// The time limit of a living array's tasks that have no world yet, in nanoseconds; 0 = none.
+	// Absent for any other job, and before v1.6.0.
+	NewTaskTimeLimitNs *int64 `protobuf:"varint,712,opt,name=new_task_time_limit_ns,json=newTaskTimeLimitNs,proto3,oneof" json:"new_task_time_limit_ns,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *JobView) Reset() {
@@ -1117,6 +1120,13 @@ func (x *JobView) GetDeferral() *Deferral {
 		return x.Deferral
 	}
 	return nil
+}
+
+func (x *JobView) GetNewTaskTimeLimitNs() int64 {
+	if x != nil && x.NewTaskTimeLimitNs != nil {
+		return *x.NewTaskTimeLimitNs
+	}
+	return 0
 }
 
 // RoleView describes a role, and counts its replicas or tasks.
@@ -2557,7 +2567,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x04 \x01(\x03R\tnowUnixMs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xa5\x05\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xfa\x05\n" +
 	"\aJobView\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2580,7 +2590,9 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
 	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x120\n" +
 	"\bforecast\x18\xd0\x05 \x01(\v2\x13.muster.v1.ForecastR\bforecast\x120\n" +
-	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\"\x8b\x02\n" +
+	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\x128\n" +
+	"\x16new_task_time_limit_ns\x18\xc8\x05 \x01(\x03H\x00R\x12newTaskTimeLimitNs\x88\x01\x01B\x19\n" +
+	"\x17_new_task_time_limit_ns\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +
@@ -2804,6 +2816,7 @@ func file_muster_v1_job_proto_init() {
 	file_muster_v1_world_proto_init()
 	file_muster_v1_job_proto_msgTypes[1].OneofWrappers = []any{}
 	file_muster_v1_job_proto_msgTypes[5].OneofWrappers = []any{}
+	file_muster_v1_job_proto_msgTypes[9].OneofWrappers = []any{}
 	file_muster_v1_job_proto_msgTypes[13].OneofWrappers = []any{}
 	file_muster_v1_job_proto_msgTypes[14].OneofWrappers = []any{
 		(*ChangeJobRequest_Stop_)(nil),

@@ -46,7 +46,7 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	}
 	whole.deferral = views.Jobs[0].Deferral // the summary may have that of a task
 	a := newArrayRows(whole, views.Jobs[0].Spec, worlds)
-	whole.limit = readLimitOfNewTasks(ctx, cluster, whole)
+	whole.limit = readLimitOfNewTasks(ctx, cluster, whole, views.Jobs[0])
 	selection := newIndexSelection(ids)
 	add := func(task *musterv1.TasksResponse_Task) {
 		if selection.includes(task.Index) {
@@ -66,10 +66,13 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 // readLimitOfNewTasks returns the time limit with which the tasks of an array start. The summary
 // may have the limit of living tasks instead, and somebody may have changed that one.
 //
-// An array that names no limit keeps its team's default from the submission. No view has that
-// value, so the default of today stands in for it. But if most of its tasks have no limit, there
-// was no default, or somebody has removed the limit of the whole array.
-func readLimitOfNewTasks(ctx context.Context, cluster *client.Cluster, array *jobRow) time.Duration {
+// An array that names no limit keeps its team's default from the submission. Servers before v1.6.0
+// do not tell that value, so the default of today stands in for it. But if most of its tasks have
+// no limit, there was no default.
+func readLimitOfNewTasks(ctx context.Context, cluster *client.Cluster, array *jobRow, view *musterv1.JobView) time.Duration {
+	if view.NewTaskTimeLimitNs != nil {
+		return time.Duration(*view.NewTaskTimeLimitNs)
+	}
 	named := time.Duration(array.spec.GetTimeLimitNs())
 	if named != 0 {
 		return named

@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/cli/submit"
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/slurm"
 	"muster/transport/client"
 	"muster/transport/input"
@@ -50,6 +51,9 @@ func (s *submission) noteStart(ctx context.Context, k *call, cluster *client.Clu
 	switch {
 	case start.IsZero():
 		s.notef("the job is valid, and would run %d tasks on %d nodes; its start time is unknown", s.batch.Tasks, placement.Nodes)
+		if why := answer.GetNote(); why != "" {
+			s.notef("the job %s", render.OneLine(why))
+		}
 	case !s.given.Has("quiet"):
 		cpus := s.size.ShareOn(placement.Nodes).CPUs * placement.Nodes
 		s.notef("Job 0 to start at %s using %d processors on nodes %s in partition %s",

@@ -66,3 +66,35 @@ func TestForecast_CommandsTellWhenJobsStart(t *testing.T) {
 	c.shows(`Live`, "explain", "next")
 	c.shows(`"scored": *1\b`, "queue", "-o", "json")
 }
+
+// TestForecast_SlurmsCommandsTellTheLateStart has a host that each job fills for its time limit.
+func TestForecast_SlurmsCommandsTellTheLateStart(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	u := newBatchPool(t, 1, longLease...).user(t)
+	u.env = append(u.env, "TZ=UTC")
+	const stamp = `\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d`
+	submit := func(options string) string { return u.sbatch("--exclusive "+options, "#!/bin/sh\nexec sleep 600") }
+	requireStart := func(wait time.Duration, script string) {
+		t.Helper()
+		var text string
+		u.Eventually("a start from "+script, func() bool {
+			_, out, errs := u.try(script)
+			text = regexp.MustCompile(stamp).FindString(out + errs)
+			return text != ""
+		})
+		start, err := time.Parse("2006-01-02T15:04:05", text)
+		require.NoError(t, err)
+		require.WithinDuration(t, time.Now().Add(wait), start, 15*time.Minute, script)
+	}
+
+	u.awaitOutput("RUNNING", "squeue -ho %T -j "+submit("-t 1:00:00"))
+	reserved, behind := submit("-t 2:00:00"), submit("-t 4:00:00")
+	requireStart(time.Hour, "squeue -h --start -j "+reserved)
+	requireStart(3*time.Hour, "squeue -h --start -j "+behind)
+	requireStart(7*time.Hour, "sbatch --test-only --exclusive -t 8:00:00 --wrap true")
+
+	held := submit("--hold")
+	require.Equal(t, "N/A", u.sh("squeue -h --start -o %S -j "+held))
+	u.awaitOutput(`start time is unknown\n.*cannot be forecast: it waits for`, "sbatch --test-only -d afterok:"+held+" --wrap true 2>&1")
+}

@@ -56,6 +56,15 @@ func TestHoldCommands(t *testing.T) {
 			muster wait long >&2
 			cat runs`))
 	})
+	subtests.run("a task keeps its time limit while most others get a new one", func(t *testing.T, u *batchUser) {
+		assert.Equal(t, "1 UNLIMITED\n2 7:00\n1 9:00\n2 9:00", u.sh(`set -e
+			id=$(sbatch --parsable --hold --array 0-4 --wrap true)
+			scontrol update JobId=${id}_[2-4] TimeLimit=7
+			squeue -hrj $id -o '%K %l' | grep '^[12]' | sort
+			scontrol update JobId=$id TimeLimit=9
+			squeue -hrj $id -o '%K %l' | grep '^[12]' | sort
+			scancel $id`))
+	})
 	subtests.run("jobs get the default partition", func(t *testing.T, u *batchUser) {
 		assert.Equal(t, "all\ngpu*\ngpu\ngpu\ngpu\ngpu1", u.sh(`set -e
 			sinfo -ho %P
