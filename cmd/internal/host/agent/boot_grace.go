@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	musterv1 "muster/proto/muster/v1"
@@ -74,7 +75,13 @@ func (a *Agent) checkLateParts(rank *client.Rank) error {
 	reader := a.machine.NewReader()
 	defer reader.Close()
 	defer time.AfterFunc(lookTimeout, reader.Close).Stop()
-	for _, needed := range neededPaths(a.cfg.withOwnExec(rank.Order).GetExec(), u) {
+	exec := a.cfg.withOwnExec(rank.Order).GetExec()
+	paths := neededPaths(exec, u)
+	image := images.Source{Image: exec.GetImage(), Owner: rank.Order.GetOwner(), User: user}
+	if file := image.Image.GetName(); filepath.IsAbs(file) && !a.images.Has(image) {
+		paths = append(paths, neededPath{"image", file})
+	}
+	for _, needed := range paths {
 		if _, err := reader.Follow(user, needed.path, 0); errors.Is(err, fs.ErrNotExist) {
 			return a.refuseAsLate(rank, fmt.Errorf("%s %q does not exist yet", needed.role, needed.path))
 		}
@@ -85,7 +92,8 @@ func (a *Agent) checkLateParts(rank *client.Rank) error {
 // neededPath is a path of the host without which a program cannot start.
 type neededPath struct{ role, path string }
 
-// neededPaths returns the paths of a program that may be on a network file system. u may be nil.
+// neededPaths returns the paths of a program that may be on a network file system, apart from the
+// file of its image. u may be nil.
 func neededPaths(exec *musterv1.Exec, u *machine.User) (paths []neededPath) {
 	dir, ofImage := exec.GetWorkingDirectory(), exec.GetImage()
 	if dir != "" && (ofImage == nil || isOfHost(dir, exec, u)) {
@@ -98,9 +106,6 @@ func neededPaths(exec *musterv1.Exec, u *machine.User) (paths []neededPath) {
 	}
 	if ofImage == nil && exec.GetScript() == "" && filepath.IsAbs(program) {
 		paths = append(paths, neededPath{"program", program})
-	}
-	if filepath.IsAbs(ofImage.GetName()) {
-		paths = append(paths, neededPath{"image", ofImage.GetName()})
 	}
 	for _, mount := range ofImage.GetMounts() {
 		paths = append(paths, neededPath{"mount source", mount.GetSource()})

@@ -54,6 +54,12 @@ func readNote(dir string) (note cacheNote, isWhole bool) {
 	return note, exists(filepath.Join(dir, syncedFile)) || note.Boot == thisMachine.Boot()
 }
 
+// Has implements Engine.
+func (l *Local) Has(source Source) bool {
+	_, isWhole := readNote(l.path(cacheDir, source.CacheKey()))
+	return isWhole
+}
+
 // useImage returns the locked entry of an image, or ErrNotCached.
 func (l *Local) useImage(source Source) (*os.File, cacheNote, error) {
 	entry, err := l.lockEntry(source)

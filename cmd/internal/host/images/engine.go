@@ -23,6 +23,8 @@ type Engine interface {
 	Open(Host) (adopted []Container, lack error)
 	// Pull makes one try to put an image into the cache. Its errors are those of puller.Pull.
 	Pull(ctx context.Context, source Source, progress func(done, total uint64)) error
+	// Has reports whether an image is in the cache now. It may be evicted at any time.
+	Has(Source) bool
 	// Start builds a container, or returns ErrNotCached.
 	Start(context.Context, Request) (Container, error)
 }

@@ -69,6 +69,9 @@ func (s *Store) Lack() error {
 	return s.lack
 }
 
+// Has reports whether a container could start without a pull of its image.
+func (s *Store) Has(source Source) bool { return s.Lack() == nil && s.engine.Has(source) }
+
 // Provide returns the container of a request. If there is none, it builds one, after a pull of the
 // image if that is not cached.
 func (s *Store) Provide(ctx context.Context, r Request) (container.Info, error) {

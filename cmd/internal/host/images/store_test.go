@@ -37,8 +37,13 @@ func (e *fakeEngine) Pull(ctx context.Context, source Source, progress func(done
 	return err
 }
 
+func (e *fakeEngine) Has(source Source) bool {
+	_, isCached := e.cached.Load(source.CacheKey())
+	return isCached
+}
+
 func (e *fakeEngine) Start(_ context.Context, r Request) (Container, error) {
-	if _, ok := e.cached.Load(r.CacheKey()); !ok {
+	if !e.Has(r.Source) {
 		return nil, ErrNotCached
 	}
 	e.started.Add(1)

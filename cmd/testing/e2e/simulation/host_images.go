@@ -65,11 +65,16 @@ func (e *imageEngine) Pull(ctx context.Context, source images.Source, progress f
 	return nil
 }
 
+func (e *imageEngine) Has(source images.Source) bool {
+	_, isCached := e.cachedImages.Load(source.CacheKey())
+	return isCached
+}
+
 func (e *imageEngine) Start(_ context.Context, r images.Request) (images.Container, error) {
 	if !e.paused.pass(e.process.alive, nil) || e.process.alive.Err() != nil {
 		return nil, errKilled
 	}
-	if _, isCached := e.cachedImages.Load(r.CacheKey()); !isCached {
+	if !e.Has(r.Source) {
 		return nil, images.ErrNotCached
 	}
 	c := &imageContainer{
