@@ -39,6 +39,8 @@ import (
 //	TEAM-leased   a job of srun that has completed, with the lease of its caller
 //	TEAM-mailed   a canceled job with the default resources of its team, whose mail is still unsent
 //
+// deferred_work_test.go has the additions of v1.6.0.
+//
 // Frozen archives contain this work, so a later release needs new names for what it adds.
 type batchWork struct{ poolWork }
 
@@ -91,6 +93,10 @@ func archivedBatchWork(t *testing.T, c *Cluster, dir string) (all []batchWork) {
 		hasVersion6 := hasAllocation && !strings.Contains(t.Name(), "e02c20e5")
 		if hasVersion6 {
 			w.requireDataOfVersion6()
+		}
+		hasVersion7 := hasVersion6 && !strings.Contains(t.Name(), "53644872")
+		if hasVersion7 {
+			w.requireDeferredWork()
 		}
 		all = append(all, w)
 	}
@@ -174,6 +180,7 @@ func (w batchWork) beginForArchive() {
 	w.submit(binary, "--name TEAM-mailed --gpus 1 --mail-type END --mail-user ann@example.org", "true")
 	w.run("cancel TEAM-mailed --wait")
 	w.requireDataOfVersion6()
+	w.beginDeferredWork(binary)
 }
 
 // requireDataOfVersion6 checks the work that archives have from v1.5.0 on.

@@ -160,7 +160,7 @@ func TestFormats_WriteServers(t *testing.T) {
 		before = snapshotBytes()
 		inLog := work("log")
 		run("cordon", "machine-a")
-		run("cluster", "set", "retention=48h")
+		run("cluster", "set", "retention=48h", "visibility=pool", "default-partition=main")
 		for _, agent := range agents {
 			agent.Kill()
 		}

@@ -196,7 +196,7 @@ func (w poolWork) finish() {
 // keepRecords stores the records of a state file, as the release prints them, beside that file.
 func keepRecords(t *testing.T, file string) {
 	text := recordsOf(t, file)
-	for _, key := range slices.Concat(poolKeys, batchKeys) {
+	for _, key := range slices.Concat(poolKeys, batchKeys, deferredKeys) {
 		assert.True(t, strings.Contains(text, `"`+key+`":`), "the archive lacks a kind of data: %s", key)
 	}
 	require.False(t, t.Failed())
