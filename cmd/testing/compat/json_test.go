@@ -108,6 +108,7 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	watched.slowJob()
 	watched.must("cancel slow --wait")
 	watched.slurmQueries()
+	watched.forecast()
 	o.files()
 	o.show("bench joins", "--callers 1 --duration 100ms")
 	o.show("bench reports", "--sessions 1 --duration 100ms")
@@ -175,6 +176,21 @@ func (o tour) heldJob() {
 	o.show("release", "held")
 	o.must("cancel held --wait")
 	o.must("world delete held")
+}
+
+// forecast covers the start of a job that waits for another one to reach its time limit.
+func (o tour) forecast() {
+	o.must("submit --name ahead --whole-hosts --time 1h --grace 1s -- sleep 600")
+	o.await("world wait ahead --for live")
+	o.must("submit --name behind --whole-hosts --time 1h -- true")
+	for name, arguments := range map[string]string{"jobs": "behind", "explain": "behind", "queue": ""} {
+		eventually(func() bool { // the leader may not have made the forecast yet
+			out := o.must(name + " -o json " + arguments)
+			addKeys(o.found, "muster "+name+" with a forecast", out)
+			return strings.Contains(out, `"lateUnixMs"`) || o.t.Failed()
+		})
+	}
+	o.must("cancel behind ahead --wait")
 }
 
 // showJob is show for a command that prints other keys for a job than for a world.
