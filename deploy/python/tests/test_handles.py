@@ -53,6 +53,18 @@ class Handles(unittest.TestCase):
                 self.assertTrue(job.release())
                 self.assertEqual((0, 0), (job.wait(PATIENCE), follower.wait(PATIENCE)))
 
+    def test_begin_time(self) -> None:
+        job = operator.submit(["true"], begin="1h")
+        eventually(lambda: job.summary().obstacle == api.JobSummary.OBSTACLE_BEGIN_TIME)
+        job.cancel()
+
+    def test_cancel_without_grace(self) -> None:
+        ready = Path(directory(self), "ready")
+        job = operator.submit(["sh", "-c", f"trap '' TERM; touch {ready}; exec sleep 600"], grace="5m")
+        eventually(ready.exists)
+        job.cancel(grace="0s")
+        eventually(lambda: job.exit_code() is not None)
+
     def test_requeue_and_hold(self) -> None:
         for kind in {}, {"array": [1]}:
             with self.subTest(kind):

@@ -134,6 +134,10 @@ func TestTimeline_OfALab(t *testing.T) {
 		p.visit("#/hosts")
 		p.see(".hosts tr", "(dan)")
 		p.miss("main", "speech")
+
+		s.muster("drain gpu1 --by 1h --backfill")
+		p.visit(allJobs)
+		p.see(".jobs tr", "Drain planned")
 	})
 }
 

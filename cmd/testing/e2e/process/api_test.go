@@ -70,6 +70,11 @@ func TestAPI_OfJobs(t *testing.T) {
 		})
 		require.Equal(t, musterv1.Detail_CODE_STALLED, causes[0].GetDetail().GetCode(), "%v", causes)
 	})
+	subtests.run("a restart has a scope and a cause", func(t *testing.T, u *batchUser) {
+		u.sh("muster submit --name twice --restart all -- sleep 600 && muster world wait twice --for live")
+		u.must("world", "restart", "twice", "--all")
+		u.shows(`"scope": ?"SCOPE_JOB",\s*"fault": ?"FAULT_`, "watch", "twice", "--from", "1", "--timeout", "1s", "-o", "json")
+	})
 	subtests.run("a summary has a batch record", func(t *testing.T, u *batchUser) {
 		id := u.sbatch("--wait -J 'my run' -A lab -q high -p all --comment why -c 3 --mem 100M", "#!/bin/sh\ntrue")
 		record := u.summaryOf(id).GetBatch()

@@ -82,6 +82,8 @@ func TestRunbook_InDoubt(t *testing.T) {
 	c.awaitAlarm("it waits for n3")
 	c.awaitAlarm("muster server accept-loss --data-dir " + n2.Dir)
 	require.EqualValues(t, 1, n2.metric("muster_node_log_in_doubt"))
+	require.Zero(t, n2.metric("muster_node_serving"))
+	require.EqualValues(t, 1, c.Servers[0].metric("muster_node_serving"))
 	code, _, errs := c.Muster("server", "accept-loss", "--data-dir", n2.Dir)
 	require.Equal(t, 1, code)
 	require.Contains(t, errs, "held by another process")

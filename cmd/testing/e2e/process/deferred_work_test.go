@@ -34,7 +34,9 @@ func (w batchWork) beginDeferredWork(binary string) {
 // requireDeferredWork checks that the cluster still acts on each part of that work.
 func (w batchWork) requireDeferredWork() {
 	w.t.Helper()
-	squeue := func(name, format string) string { return w.slurm(Binary(w.t), "squeue -h --name TEAM-"+name+" -o "+format) }
+	squeue := func(name, format string) string {
+		return w.slurm(Binary(w.t), "squeue -h --name TEAM-"+name+" -o "+format)
+	}
 	require.Equal(w.t, "JobHeldUser", squeue("on-hold", "%r"))
 	require.Equal(w.t, "BeginTime,7:00", squeue("later", "%r,%l"))
 	require.Equal(w.t, "Dependency", squeue("follower", "%r"))

@@ -1,8 +1,10 @@
 package process
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -35,6 +37,9 @@ func TestPlannedDrain_NamesTheJobsThatItEnds(t *testing.T) {
 	require.Regexp(t, `(?m)^sweep .*drain planned: sweep-0: it is stopped`, jobs)
 	require.NotRegexp(t, `(?m)^(short|saver) .*drain`, jobs)
 	require.Equal(t, "DrainPlanned", c.must("squeue", "-h", "-j", running, "-o", "%r"))
+	c.Eventually("the metric of the alert", func() bool {
+		return strings.Contains(fmt.Sprint(c.Leader().metrics()), `muster_job_trouble{kind="drain",name="doomed"`)
+	})
 
 	other := (&peoplePool{Cluster: c}).add(t, "bob", "--role", "user")
 	require.NotContains(t, other.must(t, "hosts", "-o", "json"), "doomed")

@@ -65,6 +65,8 @@ func TestForecast_CommandsTellWhenJobsStart(t *testing.T) {
 	c.must("cancel", "first")
 	c.shows(`Live`, "explain", "next")
 	c.shows(`"scored": *1\b`, "queue", "-o", "json")
+	require.EqualValues(t, 1, c.Leader().metric("muster_forecast_scored_total"))
+	require.Positive(t, c.Leader().metric("muster_forecast_runs_total"))
 }
 
 // TestForecast_SlurmsCommandsTellTheLateStart has a host that each job fills for its time limit.

@@ -179,3 +179,21 @@ func TestForms_RunRedactsItsLogs(t *testing.T) {
 		}
 	}
 }
+
+// TestGrace_ZeroIsNotTheDefault: each default outlasts the test, and the programs ignore SIGTERM.
+func TestGrace_ZeroIsNotTheDefault(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	c := OneServer(t, "--lease", "10s", "--proc-timeout", "10m")
+	agent, _ := startHost(t, c, "a", "--grace", "0s")
+	c.joined(agent)
+	for job, command := range map[string]string{"stopped": "world stop JOB --grace 0s", "drained": "drain a --grace 0s"} {
+		c.create(t, job, 1, deafScript)
+		onceReady(command)(c, job)
+		c.succeeds("world", "wait", job, "--for", "ended", "--timeout", "1m")
+		c.succeeds("uncordon", "a")
+	}
+	c.create(t, "left", 1, deafScript)
+	c.shows("ready", "logs", "left")
+	require.Zero(t, agent.Stop())
+}

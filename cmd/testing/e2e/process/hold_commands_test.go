@@ -42,6 +42,26 @@ func TestHoldCommands(t *testing.T) {
 	subtests.run("a job starts at its begin time", func(t *testing.T, u *batchUser) {
 		u.sh(`begin=$(($(date +%s) + 3)); muster submit --wait --begin @$begin -- sh -c "test \$(date +%s) -ge $begin"`)
 	})
+	subtests.run("job files have a begin time, and wait for a start", func(t *testing.T, u *batchUser) {
+		u.write("later.yaml", "name: later\nbegin: 1h\ncommand: 'true'\n")
+		u.write("behind.yaml", "name: behind\nafter-start: later\ncommand: 'true'\n")
+		u.sh("muster submit -f later.yaml && muster submit -f behind.yaml")
+		u.awaitOutput("^behind Dependency\nlater BeginTime\n$", "squeue -h -n later,behind -o '%j %r' | sort")
+		u.sh(`set -e; scontrol update JobId=$(squeue -h -n later -o %i) StartTime=now; muster wait later behind`)
+	})
+	subtests.run("salloc and srun wait for a begin time and a release", func(t *testing.T, u *batchUser) {
+		u.sh(awaiting + `
+			for command in salloc srun; do
+				begin=$(($(date +%s) + 2))
+				$command -Q --begin $(date -d @$begin +%FT%T) sh -c "test \$(date +%s) -ge $begin"
+			done
+			salloc -Q --hold -J kept touch ran &
+			await sh -c 'squeue -h -n kept -o %r | grep -q JobHeld'
+			test ! -e ran
+			scontrol release $(squeue -h -n kept -o %i)
+			wait $!
+			test -e ran`)
+	})
 	subtests.run("a requeued job stays held", func(t *testing.T, u *batchUser) {
 		assert.Equal(t, "run\nrun\nrun", u.sh(awaiting+`
 			muster submit --name long --requeue -- sh -c 'echo run >>runs; [ -e last ] || exec sleep 600' >&2
@@ -79,9 +99,7 @@ func TestHoldCommands(t *testing.T) {
 func TestUpgrade_HoldsNeedTheNewRules(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
-	if !strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  seff ") {
-		t.Skip("it needs a release with version 6: make test-upgrade FROM=v1.5.0")
-	}
+	skipUnlessReleaseHasVersion6(t)
 	u := batchPoolOn(t, releasedCluster(t), 0).user(t)
 	id := u.sh("sbatch --parsable --begin now --requeue --wrap true")
 	for line, words := range map[string]string{
@@ -103,4 +121,26 @@ func TestUpgrade_HoldsNeedTheNewRules(t *testing.T) {
 	}
 	assert.Equal(t, id+" 5:00 N/A", u.sh("scontrol update TimeLimit=5 JobId="+id+" && sinfo -h && squeue -h --start -o '%i %l %S'"))
 	assert.Contains(t, u.sh("sbatch --test-only --wrap true 2>&1"), "the job is valid")
+}
+
+// TestUpgrade_OldClientsMeetHoldsAndNewSettings: the last release shows a held job as pending, and
+// ignores the settings visibility and default-partition.
+func TestUpgrade_OldClientsMeetHoldsAndNewSettings(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	skipUnlessReleaseHasVersion6(t)
+	p, old := newBatchPool(t, 1), oldRelease(t)
+	ann, bob := p.person(t, "ann", "vision"), p.person(t, "bob", "audio")
+	p.must("cluster", "set", "visibility=pool", "default-partition=absent")
+	ann.sh("muster submit --name kept --hold -- true")
+	require.Regexp(t, `kept +Pending`, ann.sh(old+" jobs"))
+	require.Equal(t, "PENDING", bob.sh("squeue -h -o %T"))
+	require.Empty(t, bob.sh(old+" squeue -h"))
+	bob.sh(old + " sbatch --wait --wrap true")
+}
+
+func skipUnlessReleaseHasVersion6(t *testing.T) {
+	if !strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  seff ") {
+		t.Skip("it needs a release with version 6: make test-upgrade FROM=v1.5.0")
+	}
 }

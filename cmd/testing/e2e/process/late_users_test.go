@@ -52,6 +52,7 @@ func TestBootGrace_EachKindOfJobWaitsForItsDirectory(t *testing.T) {
 	c.shows(`has just started.*program ".*/nfs/train" does not exist yet`, "explain", "program")
 
 	c.shows(`plain +Starting .*working directory`, "jobs")
+	c.shows(`is not ready for it`, "watch", "plain", "--kind", "host-late", "--from", "1", "--timeout", "1s")
 
 	// Other jobs run meanwhile, and a mistyped command still fails at once.
 	c.succeeds("submit", "--wait", "--hosts", "a", "--", "true")

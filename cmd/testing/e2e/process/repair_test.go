@@ -151,3 +151,25 @@ func TestCoveredDamage_StopsNoServer(t *testing.T) {
 		})
 	}
 }
+
+// TestStart_NeedsItsSmallFiles: a directory stands in for a file that cannot be read.
+func TestStart_NeedsItsSmallFiles(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	c := New(t)
+	c.RequireConverged()
+	s := c.follower()
+	require.Zero(t, s.Stop())
+	for _, name := range []string{"addresses.json", "log-end"} {
+		file, aside := filepath.Join(s.Dir, name), s.Dir+"."+name
+		require.NoError(t, os.Rename(file, aside))
+		require.NoError(t, os.Mkdir(file, 0o700))
+		s.Start()
+		require.Equal(t, 1, s.Ended())
+		require.Contains(t, s.Log()[s.from:], name)
+		require.NoError(t, os.Remove(file))
+		require.NoError(t, os.Rename(aside, file))
+	}
+	s.Start()
+	c.RequireConverged()
+}

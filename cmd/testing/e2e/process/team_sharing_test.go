@@ -96,6 +96,7 @@ func TestTeams_AnAllowanceEndsAtItsDeadline(t *testing.T) {
 	p.must("team", "allow", "lab", "bob", "--max-gpus", "3", "--priority", "10", "--for", "7d")
 	require.Regexp(t, `lab +bob +3 +10 +20\d\d-`, ann.sh("muster team list"))
 	refuses(ann, "muster submit --procs 2 --gpus 1 -- true", "each user of team lab may hold 1")
+	refuses(ann, "sbatch --test-only --gres gpu:2 --wrap true", "each user of team lab may hold 1")
 	bob.sh("muster submit --name paper --procs 3 --gpus 1 --priority 10 -- sleep 600 && muster world wait paper --for live")
 	batch := bob.sbatch("--gres gpu:2 -J more", "#!/bin/sh\necho ran")
 	bob.sh("muster world update " + batch + " --priority 7")
