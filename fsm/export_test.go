@@ -137,6 +137,7 @@ const MaxPastBytes = maxPastBytes + maxAccountBytes
 const (
 	MaxBatchBytes = maxBatchBytes
 	MaxIdentities = maxIdentities
+	MaxJobSpec    = maxJobSpec
 )
 
 // BoundsEnvironments reports whether a new environment would be refused if the stored ones took

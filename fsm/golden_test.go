@@ -151,18 +151,45 @@ func traceEntry(s *fsm.State, effects fsm.Effects) string {
 		line += " mails"
 	}
 	if s.HasLeases() { // the traces before version 6 lack the count, too
-		line += fmt.Sprintf(" leases batch-records=%d", countBatchRecords(s))
+		line += fmt.Sprintf(" leases batch-records=%d", countListed(s, hasBatchRecord))
+	}
+	if s.MachineVersion() >= 7 { // the earlier traces lack these facts
+		line += traceVersion7(s, effects)
 	}
 	return line
 }
 
-// countBatchRecords returns how many jobs of a listing have a BatchRecord.
-func countBatchRecords(s *fsm.State) (count int) {
+// traceVersion7 returns the facts in orders, listings and mail that depend on gates of version 7.
+func traceVersion7(s *fsm.State, effects fsm.Effects) (text string) {
+	for _, host := range effects.Orders {
+		for _, order := range s.Orders(host) {
+			if spawn := order.GetSpawn(); spawn != nil {
+				text += fmt.Sprintf(" order=%d,late-host=%t", order.Id, spawn.AcceptsLateHost)
+			}
+		}
+	}
+	if count := countListed(s, isAtArrayLimit); count > 0 {
+		text += fmt.Sprintf(" array-limits=%d", count)
+	}
+	if due := s.Unmailed(); len(due) > 0 {
+		text += fmt.Sprintf(" tracks-recipients=%t", s.NextMail(slices.Min(due)).TracksRecipients)
+	}
+	return text
+}
+
+func hasBatchRecord(job *musterv1.JobSummary) bool { return job.Batch != nil }
+
+func isAtArrayLimit(job *musterv1.JobSummary) bool {
+	return job.Obstacle == musterv1.JobSummary_OBSTACLE_ARRAY_LIMIT
+}
+
+// countListed returns how many jobs of a listing match.
+func countListed(s *fsm.State, matches func(*musterv1.JobSummary) bool) (count int) {
 	list, _ := fsm.NewJobList(&musterv1.ListJobsRequest{}, 0)
 	for s.ListJobs(fsm.AllRights(), list) {
 	}
 	for _, job := range list.Answer().GetJobs() {
-		if job.Batch != nil {
+		if matches(job) {
 			count++
 		}
 	}

@@ -58,6 +58,7 @@ func writeGoldens(t *testing.T, path string) {
 	writeGolden(t, archive, "again_with_logins", againWithLogins(t).Log)
 	writeGolden(t, archive, "execs_upgraded", execsOfVersion3(t, "upgrade"))
 	writeGolden(t, archive, "execs_restored", execsOfVersion3(t, "save A", "upgrade", "restore A"))
+	writeGoldensOfVersion7(t, archive)
 	for _, name := range slices.Sorted(maps.Keys(gpuStories)) {
 		inFileName := strings.NewReplacer(" ", "_", ",", "", "'", "").Replace(name)
 		writeGolden(t, archive, "gpu_story_"+inFileName, playGPUs(t, gpuPrologue+gpuStories[name]).Log)
@@ -196,17 +197,23 @@ func expiredIdentities(t *testing.T) []fsmtest.Logged {
 
 // gpusInGroups places two GPUs under one PCIe switch, although an earlier GPU is free.
 func gpusInGroups(t *testing.T) []fsmtest.Logged {
-	s := playLines(t, []string{"term", "join host:a slots=4 devices=0,1,2,3"})
+	return playOnGroupedGPUs(t, "0,1,2,3", "upsert one shape=1 exec devices=1", "upsert two shape=1 exec devices=2").Log
+}
+
+// playOnGroupedGPUs plays lines after a host has reported the usualLocality of its devices.
+func playOnGroupedGPUs(t *testing.T, devices string, lines ...string) *script {
+	gpus := list(devices)
+	s := playLines(t, []string{"term", fmt.Sprintf("join host:a slots=%d devices=%s", len(gpus), devices)})
 	report := &musterv1.GPUReport{Host: s.ref("host:a")}
-	for gpu := range 4 {
-		report.Gpus = append(report.Gpus, &musterv1.GPU{Device: fmt.Sprint(gpu), Locality: usualLocality(gpu)})
+	for gpu, device := range gpus {
+		report.Gpus = append(report.Gpus, &musterv1.GPU{Device: device, Locality: usualLocality(gpu)})
 	}
 	s.Apply(s.Answers(&musterv1.Answer{Body: &musterv1.Answer_Gpus{Gpus: report}}))
-	for _, line := range []string{"upsert one shape=1 exec devices=1", "upsert two shape=1 exec devices=2"} {
+	for _, line := range lines {
 		_, err := s.line("quiet " + line)
 		require.NoError(t, err, line)
 	}
-	return s.Log
+	return s
 }
 
 // execsOfVersion3 lets execs displace the other events of a world, and then plays lines that move

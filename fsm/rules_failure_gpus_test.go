@@ -21,6 +21,7 @@ import (
 //	  [driver=N]                 GPU.driver of all GPUs
 //	  [faults=N out=XID closes=1]  the memory of the first GPU
 //	close a 0 · return a 0       cordons a GPU; uncordons it
+//	  [reason=R]                 the reason of the cordon
 //	survivor a [WORLD]           a hello of a host without runs
 //	? TEXT · ! TEXT              the summary must have a text; must not
 var gpuStories = map[string]string{
@@ -134,6 +135,10 @@ var gpuStories = map[string]string{
 	"a mismatched driver": neighbour + ", +1m, " + trains + ", cards a A B C D driver=2, gpu a 0 no_driver within=30s, " +
 		"gpu a 1 no_driver within=30s, obey, ? other Live #1, ? a/3 out: nvidia-smi reports a version mismatch, " +
 		"exited w/0 code=1, obey, ? w Pending #2 used 0, ! HOST GPU 0, cards a A B C D, obey, ? w Live #2, ! out:",
+	"missing nodes of the driver": "cards a A B C D driver=701, " + trains + ", ? w Pending, " +
+		"? a/0 out: nodes of the driver are missing in /dev, cards a A B C D, obey, ? w Live #1, ! out:",
+	"a second cordon keeps the reason": "close a 0 reason=fan, close a 0, ? a/0 out: cordoned: fan, " +
+		"close a 0 reason=cable, ? a/0 out: cordoned: cable",
 	"a GPU off the bus is never provoked away": trains + ", " + thriceOffTheBus + ", ? w Failed, ? a/0 out, ? b/0 out, ? c/0 out",
 
 	"a fabric fails": hostB + ", upsert w shape=8 per=4 exec gpus=1 restart=all, obey, +1s, gpu a 0 needs_reset, gpu b 0 needs_reset, " +
@@ -310,7 +315,7 @@ func (s *script) gpuCommand(words []string) *musterv1.Command {
 		}
 	case "close", "return":
 		state := map[string]musterv1.Scheduling_State{"close": musterv1.Scheduling_STATE_CORDONED}[words[0]]
-		return commandOf(nil, &musterv1.ScheduleHostRequest{Meta: s.meta(o), Host: args[0], Gpus: args[1:], State: state})
+		return commandOf(nil, &musterv1.ScheduleHostRequest{Meta: s.meta(o), Host: args[0], Gpus: args[1:], State: state, Reason: o["reason"]})
 	case "classes":
 		changes := []*musterv1.SettingChange{{Name: "xid-classes", List: words[1]}}
 		return commandOf(nil, &musterv1.SetRequest{Meta: s.meta(o), Changes: changes})
