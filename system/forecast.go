@@ -23,7 +23,8 @@ import (
 //  2. The caller requests the next run. A run in progress is not aborted, so callers get results
 //     however often the state changes. All requests during a run share the next one.
 //  3. The caller waits up to forecastPatience for that run, unless the last run was too costly to
-//     be repeated that quickly (forecast_budget.go). It then takes the last finished run.
+//     be repeated that quickly (forecast_budget.go), or the run in progress has already taken that
+//     long. It then takes the last finished run.
 //
 // So in a small cluster, a job has a forecast as soon as it is submitted. In a large one, listings
 // do not wait, and get forecasts that may be a minute old.
@@ -46,9 +47,16 @@ const (
 type forecaster struct {
 	wanted   chan struct{} // capacity 1
 	last     atomic.Pointer[forecastRun]
+	began    atomic.Pointer[time.Time] // of the run in progress; nil if there is none
 	finished changes
 
 	whatIfs share.Lanes // see forecast_what_if.go
+}
+
+// isRunSlow reports whether the run in progress has outlasted the patience of a caller.
+func (f *forecaster) isRunSlow() bool {
+	began := f.began.Load()
+	return began != nil && time.Since(*began) >= forecastPatience
 }
 
 // forecastRun is a finished run. It never changes.
@@ -104,6 +112,8 @@ func (l *leadership) runForecast(ctx context.Context, firsts firstForecasts) {
 	if l.forecaster.last.Load().serves(run.input) {
 		return
 	}
+	l.forecaster.began.Store(new(time.Now()))
+	defer l.forecaster.began.Store(nil)
 	var err error
 	run.cost = l.counts.forecastBudget.run(ctx, func(pace func() error) {
 		var snapshot *forecast.Snapshot
@@ -133,7 +143,8 @@ func (l *leadership) runForecast(ctx context.Context, firsts firstForecasts) {
 func (l *leadership) askForecast(ctx context.Context) forecasts {
 	seen := l.requestForecast()
 	last := l.forecaster.last.Load()
-	isQuick := last == nil || (last.result != nil && last.cost <= l.counts.forecastBudget.left())
+	isCheap := last == nil || (last.result != nil && last.cost <= l.counts.forecastBudget.left())
+	isQuick := isCheap && !l.forecaster.isRunSlow()
 	if isQuick && !last.serves(seen) {
 		sit := share.Stand(ctx)
 		l.awaitForecast(ctx, seen)

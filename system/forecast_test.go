@@ -116,6 +116,8 @@ func TestForecast_CallersDoNotWaitForASlowRun(t *testing.T) {
 		require.Nil(t, p.forecastOf("w1"))
 		require.Equal(t, forecastPatience, time.Since(began))
 		require.True(t, p.leader.lastForecast().status().Cut)
+		require.Nil(t, p.forecastOf("w1"))
+		require.Equal(t, forecastPatience, time.Since(began), "only the first caller waits for the run")
 
 		time.Sleep(5 * time.Second)
 		require.Zero(t, p.term.sys.Stats().Forecasts, "the run waits for the budget")
