@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"muster/cmd/internal/host/machine"
 )
 
 // Gloo, PyTorch's backend for CPUs, ignores MASTER_ADDR when it connects the ranks to each other.
@@ -24,40 +26,60 @@ var interfaceVariables = []string{"GLOO_SOCKET_IFNAME", "TP_SOCKET_IFNAME"}
 // nameLookupTimeout bounds how long a silent name server delays a start.
 const nameLookupTimeout = 2 * time.Second
 
+// startTogether is the time within which the ranks of a generation share one look at the network.
+// Listing the interfaces for each rank would slow the start of a large job.
+const startTogether = time.Second
+
 // glooChoice remembers the last result of glooInterface, so that a stable host queries no name
 // server.
 type glooChoice struct {
 	mu        sync.Mutex
 	situation string // the host name, the interfaces and their addresses
 	name      string
+
+	checkedFor machine.Generation
+	checkedAt  time.Duration // the machine's uptime
 }
 
 // glooInterface returns the network interface that Gloo must be told; empty if it needs none.
-func (a *Agent) glooInterface() string {
+func (a *Agent) glooInterface(generation machine.Generation) string {
 	advertised := a.cfg.Advertise
 	isLoopback := advertised == "localhost" || net.ParseIP(advertised).IsLoopback()
 	servesOneMachine := isLoopback && !a.cfg.FollowAddress
 	if !a.cfg.GuidesGloo || servesOneMachine {
 		return ""
 	}
+	choice := &a.gloo
+	choice.mu.Lock()
+	defer choice.mu.Unlock()
+	now := a.machine.Uptime()
+	isCurrent := choice.checkedFor == generation && now-choice.checkedAt < startTogether
+	if !isCurrent {
+		a.updateGlooChoice()
+		choice.checkedFor = generation
+		choice.checkedAt = now
+	}
+	return choice.name
+}
+
+// updateGlooChoice chooses again if the network has changed. The caller holds a.gloo.mu.
+func (a *Agent) updateGlooChoice() {
 	hostName, _ := os.Hostname()
 	interfaces, _ := net.Interfaces()
 	addresses, _ := net.InterfaceAddrs()
 	situation := fmt.Sprint(hostName, interfaces, addresses)
 
 	choice := &a.gloo
-	choice.mu.Lock()
-	defer choice.mu.Unlock()
 	if choice.situation == situation {
-		return choice.name
+		return
 	}
 	earlier := choice.name
 	choice.situation = situation
 	choice.name = ""
 	if isReachableAt(resolve(hostName), addresses) {
-		return ""
+		return
 	}
-	choice.name = interfaceWith(resolve(advertised), interfaces)
+	choice.name = interfaceWith(resolve(a.cfg.Advertise), interfaces)
 	if choice.name == "" { // the advertised address is outdated, translated by NAT, or the host name itself
 		choice.name = interfaceWith(resolve(LocalAddress(a.cfg.Client.Servers())), interfaces)
 	}
@@ -65,7 +87,6 @@ func (a *Agent) glooInterface() string {
 		a.log.Info("ranks get GLOO_SOCKET_IFNAME, since the host name resolves to loopback or to no address of this machine",
 			"name", hostName, "interface", choice.name)
 	}
-	return choice.name
 }
 
 // resolve returns the addresses of a host name or an IP address; none after an error.

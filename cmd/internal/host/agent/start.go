@@ -228,7 +228,7 @@ func (s *rankStart) setVariables() error {
 // A batch node has their names too, in hostDefaults.
 func (s *rankStart) addHostDefaults() error {
 	defaults := map[string]string{}
-	if name := s.agent.glooInterface(); name != "" {
+	if name := s.agent.glooInterface(machine.GenerationOf(s.order)); name != "" {
 		for _, variable := range interfaceVariables {
 			defaults[variable] = name
 		}
