@@ -14,7 +14,7 @@ func (g *generator) deferSometimes() {
 	}
 	c := g.deferCommand()
 	if g.Extreme && g.deferring.IntN(20) == 0 {
-		makeExtreme(g.deferring, c)
+		c = withExtreme(g.deferring, c)
 	}
 	g.Apply(c)
 }

@@ -88,12 +88,14 @@ func (f Field) SetUnknown(length int) {
 	f.of.SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 1000, protowire.BytesType), make([]byte, length)))
 }
 
-// makeExtreme sets one field of a command to a value that the checks of requests would refuse, or
-// barely accept. It leaves packed ranks alone, since leaders only propose those of members.
-func makeExtreme(rng *rand.Rand, c *musterv1.Command) {
+// withExtreme returns a copy of a command, in which one field has a value that the checks of
+// requests would refuse, or barely accept. It leaves packed ranks alone, since leaders only propose
+// those of members.
+func withExtreme(rng *rand.Rand, original *musterv1.Command) *musterv1.Command {
+	c := proto.CloneOf(original) // it can share messages, such as its caller, with other histories
 	fields := Fields(c)
 	if len(fields) == 0 {
-		return
+		return c
 	}
 	f := fields[rng.IntN(len(fields))]
 	switch length := 1 << (8 + rng.IntN(10)); {
@@ -104,4 +106,5 @@ func makeExtreme(rng *rand.Rand, c *musterv1.Command) {
 	case f.field.Name() != "runs":
 		f.SetLong(length)
 	}
+	return c
 }

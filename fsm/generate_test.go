@@ -187,9 +187,7 @@ func (g *generator) command() *musterv1.Command {
 	if !g.Extreme || g.rng.IntN(20) > 0 {
 		return c()
 	}
-	extreme := proto.CloneOf(c()) // it can share messages with the generator
-	makeExtreme(g.rng, extreme)
-	return extreme
+	return withExtreme(g.rng, c())
 }
 
 func (g *generator) anyCommand() *musterv1.Command {
