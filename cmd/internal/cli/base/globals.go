@@ -130,15 +130,25 @@ func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error
 }
 
 // ConfiguredClient returns a client if a flag, a variable or a login names servers, and else nil.
-// It is for commands that also work without a cluster.
-func (c *Globals) ConfiguredClient() *client.Client {
+// It is for commands that also work without a cluster. Inside a job, the client has a credential of
+// the job's owner if one is found before ctx ends, and else the rank's pass.
+func (c *Globals) ConfiguredClient(ctx context.Context) *client.Client {
 	cfg := c.Access
 	cfg.Servers, _ = c.ServerList()
 	muster, err := client.New(cfg)
 	if err != nil {
 		return nil
 	}
-	return muster
+	world, hasPass := c.worldOfPass()
+	if !hasPass {
+		return muster
+	}
+	owner, err := rank{c: c, world: world, pass: muster}.findOwner(ctx)
+	if err != nil {
+		return muster
+	}
+	_ = muster.Close()
+	return owner
 }
 
 // Connect calls do with a client of the cluster, and sets no deadline. It is for commands such as

@@ -72,7 +72,9 @@ func (r Request) dryRun(c *base.Globals, cmd *cobra.Command) error {
 	}
 	var cluster *client.Cluster
 	hasAnswered := false
-	if muster := c.ConfiguredClient(); muster != nil {
+	ctx, cancel := context.WithTimeout(cmd.Context(), min(c.Timeout, defaultsPatience))
+	defer cancel()
+	if muster := c.ConfiguredClient(ctx); muster != nil {
 		defer muster.Close()
 		cluster = muster.Cluster()
 		hasAnswered = addDefaults(c, cmd, cluster, r.specs())
