@@ -32,7 +32,9 @@ import (
 
 // This makes muster a command of scripts. TestScripts sets which binary it runs.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "keep" { // the host of dev runs this binary as the keeper of its ranks
+	// The host of dev runs this binary as a keeper or a batch node, which must not run the tests again.
+	isCommand := len(os.Args) > 1 && !strings.HasPrefix(os.Args[1], "-")
+	if isCommand {
 		main()
 		return
 	}
