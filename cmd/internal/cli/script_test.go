@@ -32,7 +32,7 @@ import (
 
 // This makes muster a command of scripts. TestScripts sets which binary it runs.
 func TestMain(m *testing.M) {
-	// The host of dev runs this binary as a keeper or a batch node, which must not run the tests again.
+	// The host of dev runs this binary as a keeper or a batch node, which must not run tests.
 	isCommand := len(os.Args) > 1 && !strings.HasPrefix(os.Args[1], "-")
 	if isCommand {
 		main()
