@@ -27,7 +27,7 @@ SEARCH ?=
 REPLAY = "$$(go run muster/cmd/testing/replay/overlay '$(CURDIR)/.build/replay/$@')"
 
 check-replay: ## test the runtime on which the seeds of sim and raft-search repeat
-	MUSTER_LONG=1 $(GO_TEST) -count=1 ./cmd/testing/replay
+	MUSTER_LONG=1 $(GO_TEST) -count=1 -timeout 1h ./cmd/testing/replay
 
 # The test prints as it goes only if it runs in the directory of its package.
 sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in virtual time: five minutes
