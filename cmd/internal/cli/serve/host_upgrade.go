@@ -56,7 +56,7 @@ func (noRanks) Bequeath(func() bool) ([]string, func()) { return nil, func() {} 
 func (noRanks) GraceEnd() time.Duration                 { return 0 }
 
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
-// the ranks. A SIGHUP that arrives during a shutdown causes no upgrade.
+// the ranks. A shutdown cancels the upgrade, also one that has begun.
 func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running predecessor, service *daemon.Systemd, log hclog.Logger) {
 	binary, err := os.Executable() // This comes first, since a file that was replaced has no path.
 	if err != nil {
@@ -80,6 +80,12 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running predec
 		commandVariables, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
 		replaced := replacedVariable + "=" + running.GraceEnd().String()
 		env := slices.Concat(os.Environ(), service.Variables, commandVariables, []string{replaced})
+		// The next agent would not learn of a stop that this one has caught meanwhile. A signal to the
+		// whole process group may have ended the steps above before it ends ctx.
+		if daemon.ComesWithStop(ctx) {
+			takeBack()
+			return
+		}
 		err := syscall.Exec(binary, os.Args, env) // It returns only if it fails.
 		takeBack()
 		signal.Notify(hangups, syscall.SIGHUP)

@@ -53,6 +53,33 @@ os.splice(silent[0].fileno(), 1, 1)`
 	c.Eventually("the keeper of the command to be reaped", func() bool { return errors.Is(syscall.Kill(keeper, 0), syscall.ESRCH) })
 }
 
+// With a command of `muster exec` to hand over, a reload first asks the next binary about its
+// abilities. This binary does not answer, so the stop arrives in the middle of the reload.
+func TestHost_StopOutranksAReloadInProgress(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	c := OneServer(t)
+	a := startInstalledAgent(t, c, Binary(t), "a")
+	dir := c.create(t, "w", 1, "echo $$ >$DIR/0.pid; exec sleep 1000")
+	rank := pids(t, c, dir, 1)
+	c.awaitExec("w")
+	_, command := startFamily(t, c, "w")
+	asked, next := filepath.Join(dir, "asked"), filepath.Join(dir, "next")
+	script := fmt.Sprintf("#!/bin/sh\ncase $* in *--help) touch '%s'; exec sleep 1000;; esac\nexec '%s' \"$@\"\n", asked, Binary(t))
+	require.NoError(t, os.WriteFile(next, []byte(script), 0o600))
+	a.install(next)
+
+	a.Signal(syscall.SIGHUP)
+	c.Eventually("the question to the next binary", func() bool {
+		_, err := os.Stat(asked)
+		return err == nil
+	})
+	require.NoError(t, syscall.Kill(a.run.PID(), syscall.SIGTERM)) // like systemd, spare its children
+	require.Zero(t, a.Ended())
+	requireGone(t, c, rank)
+	requireGone(t, c, command)
+}
+
 // Three processes make the peak, since the kernel itself remembers that of the largest one.
 func TestHost_PeakSurvivesACrash(t *testing.T) {
 	need.RealTime(t)

@@ -134,8 +134,11 @@ func TestInstall_StudentsNeedOnlyTheirAccounts(t *testing.T) {
 	m.run(as("dana", "scancel "+danas))
 	m.run(as("ann", "muster cancel private-name"))
 
+	const joins = "journalctl --unit muster-host | grep --count 'host: joined'"
 	for _, fault := range []string{"systemctl kill --kill-who main --signal KILL muster-host", "systemctl reload muster-host"} {
+		earlierJoins := m.run(joins)
 		m.run(fault)
+		m.await(fmt.Sprintf("test $(%s) -gt %s", joins, earlierJoins)) // else the old agent might answer
 		require.Contains(t, m.await(as("emil", "muster whoami")), "emil")
 	}
 
