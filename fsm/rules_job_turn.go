@@ -12,6 +12,9 @@ import musterv1 "muster/proto/muster/v1"
 // A task that has run, and waits again after a preemption or a failure, keeps a turn of its own.
 // So does one whose priority is above that of the next task, which could hold it up for ever.
 //
+// A released task may become the next one while later tasks wait. It then takes over their turn,
+// since they were not held and must not go to the back of the queue with it.
+//
 // For example, 100 tasks wait for one slot, and then job x arrives with the same priority. The
 // order is task 0, x, task 1. If task 0 is canceled while it waits, task 1 gets its turn before x.
 //
@@ -63,6 +66,7 @@ func (s *State) passTurnOfArray(r *role, former *world) {
 	hasUsedTurn := former.places.Len() > 0
 	othersWait := s.pool.waiting.Len() > r.queued.Len()
 	hasEnded := s.byGeneration[former.rec.Generation] != former
+	isDisplaced := !hasEnded && hasRejoinedQueue(next.rec) && s.followsNextTask(former)
 	switch {
 	case hasUsedTurn && othersWait:
 		s.core.Generation++ // Turns are compared with generations, so they come from the same counter.
@@ -70,5 +74,7 @@ func (s *State) passTurnOfArray(r *role, former *world) {
 	case (hasEnded || !MayAskForHosts(former.rec)) && former.rec.Turn > TurnOf(next.rec):
 		// A canceled or held task passes its turn on.
 		s.updateWorld(next, func(rec *musterv1.WorldRecord) { rec.Turn = former.rec.Turn })
+	case isDisplaced && TurnOf(former.rec) < TurnOf(next.rec):
+		s.updateWorld(next, func(rec *musterv1.WorldRecord) { rec.Turn = TurnOf(former.rec) })
 	}
 }

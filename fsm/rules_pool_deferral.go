@@ -51,6 +51,8 @@ func MayAskForHosts(w *musterv1.WorldRecord) bool { return w.Deferral == nil }
 // isDeferredAndWaits reports whether w lacks hosts for which it may not ask.
 func (w *world) isDeferredAndWaits() bool { return len(w.vacant) > 0 && !MayAskForHosts(w.rec) }
 
+func (w *world) isDeferredWithoutHosts() bool { return w.isDeferredAndWaits() && w.places.Len() == 0 }
+
 // A deferralChange changes a copy of the deferral of a world or job. That copy is never nil.
 type deferralChange func(d *musterv1.Deferral)
 
@@ -104,6 +106,11 @@ func (s *State) rejoinQueue(w *world) {
 		s.setCondition(w, musterv1.Status_STATUS_PENDING, waitsForHosts)
 	}
 	s.armTimer(TimerStart, w.rec)
+}
+
+// hasRejoinedQueue reports whether a deferral of a world has ended during its present attempt.
+func hasRejoinedQueue(w *musterv1.WorldRecord) bool {
+	return w.DeferredAttempt != 0 && w.DeferredAttempt == w.Attempt
 }
 
 // settleDeferral takes the claim and the hosts of a deferred world that lacks a host, and makes the

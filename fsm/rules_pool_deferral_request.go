@@ -235,7 +235,8 @@ func (s *State) replaceHold(selected *deferSelection, hold *musterv1.Hold, answe
 	return s.deferSelected(selected, func(d *musterv1.Deferral) { d.Hold = hold }, text, answer)
 }
 
-// delaySelected sets the begin time of the selected worlds.
+// delaySelected sets the begin time of the selected worlds. It delays only the tasks of an array
+// that wait, so a running task that is requeued later starts again at once.
 func (s *State) delaySelected(selected *deferSelection, unixMs int64, answer *musterv1.DeferResponse) *musterv1.Outcome {
 	if out := checkBeginTime("begin_unix_ms", unixMs); out != nil {
 		return out
@@ -245,7 +246,12 @@ func (s *State) delaySelected(selected *deferSelection, unixMs int64, answer *mu
 	if unixMs == 0 {
 		text = "has no begin time now"
 	}
-	return s.deferSelected(selected, func(d *musterv1.Deferral) { d.BeginUnixMs = unixMs }, text, answer)
+	delayed := *selected
+	if unixMs != 0 && selected.job != nil && selected.job.isArray() {
+		hasHosts := func(w *world) bool { return w.places.Len() > 0 }
+		delayed.worlds = slices.DeleteFunc(slices.Clone(selected.worlds), hasHosts)
+	}
+	return s.deferSelected(&delayed, func(d *musterv1.Deferral) { d.BeginUnixMs = unixMs }, text, answer)
 }
 
 func checkBeginTime(field string, unixMs int64) *musterv1.Outcome {

@@ -230,6 +230,7 @@ func compareWaiting(a, b *world) int {
 	return cmp.Or(
 		cmp.Compare(b.priority, a.priority),
 		cmp.Compare(a.turn, b.turn),
+		cmp.Compare(a.taskTurn, b.taskTurn),
 		cmp.Compare(a.generation, b.generation),
 	)
 }

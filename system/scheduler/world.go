@@ -73,6 +73,7 @@ type world struct {
 
 	generation uint64
 	turn       uint64   // see fsm.TurnOf
+	taskTurn   uint64   // orders the tasks that follow the next one of their array; 0 for other worlds
 	lenders    []uint64 // the generations of the worlds in whose reserved room it has started
 	perHost    uint32   // the size of its places; 0 if the scheduler chooses the size
 	placedNs   int64
@@ -119,6 +120,10 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	}
 	if from.FollowsTask {
 		w.turn = math.MaxUint64 // after each world that has arrived
+		w.taskTurn = rec.Generation
+		if rec.DeferredAttempt != 0 { // It may have got its world long before its array admitted it.
+			w.taskTurn = fsm.TurnOf(rec)
+		}
 	}
 	if !rec.ProcsPerHostChosen {
 		w.perHost = min(spec.GetProcsPerHost(), fsm.Size(spec))

@@ -1115,6 +1115,7 @@ type DeferRequest_Release_ struct {
 
 type DeferRequest_BeginUnixMs struct {
 	// Set Deferral.begin_unix_ms. A time that has passed, such as 0, removes the begin time.
+	// The tasks of an array that have hosts get no begin time.
 	BeginUnixMs int64 `protobuf:"varint,6,opt,name=begin_unix_ms,json=beginUnixMs,proto3,oneof"`
 }
 
