@@ -190,8 +190,7 @@ func (s *State) taskAgesSinceNs(w *world) int64 {
 // awaitsReplacement reports whether the previous attempt of w has ended with the loss of room.
 func (s *State) awaitsReplacement(w *world) bool {
 	causes := w.rec.EarlierCauses
-	hasRejoinedQueue := w.rec.DeferredAttempt == w.rec.Attempt
-	if len(causes) == 0 || hasRejoinedQueue || !LosesRoom(causes[len(causes)-1]) {
+	if len(causes) == 0 || hasRejoinedQueue(w.rec) || !LosesRoom(causes[len(causes)-1]) {
 		return false
 	}
 	r, _ := s.roleOf(w.rec)
@@ -205,7 +204,7 @@ func (s *State) awaitsReplacement(w *world) bool {
 
 // FutureRole describes the worlds that a job has yet to create for a role.
 type FutureRole struct {
-	// Record is never stored. It has only the fields that decide which hosts suit the worlds.
+	// Record may have only the fields that decide which hosts suit the worlds.
 	Record   *musterv1.WorldRecord
 	Replicas int
 	// Name is empty if the job has no other role.
@@ -245,16 +244,21 @@ func (s *State) RolesAfterLoss(generation uint64) (roles []FutureRole) {
 	return roles
 }
 
-// UnstartedRoles returns the roles of a job that wait for the end of other jobs or roles. The name
-// may be empty, as in a redacted summary.
+// UnstartedRoles returns the roles of a job that wait for the end of other jobs or roles, for a
+// release, or for a begin time. A deferred world counts as a job of one role. The name may be
+// empty, as in a redacted summary.
 func (s *State) UnstartedRoles(name string, generation uint64) (roles []FutureRole) {
+	if w := s.byGeneration[generation]; w != nil && (name == "" || name == w.rec.World) && w.isDeferredWithoutHosts() {
+		return []FutureRole{{Record: w.rec, Replicas: 1}}
+	}
 	j := s.jobs.byGeneration[generation]
 	if j == nil || (name != "" && name != j.name()) || j.isEnding() {
 		return nil
 	}
 	for _, r := range j.roles {
 		awaitsRoles := !j.isArray() && !r.progress().Started
-		if awaitsRoles || j.awaitsOthers() {
+		isDeferred := j.rec.Deferral != nil && r.deferred.Len() == r.worlds.Len() && r.deferred.Len() > 0
+		if awaitsRoles || isDeferred || j.awaitsOthers() {
 			roles = append(roles, s.futureRole(r))
 		}
 	}

@@ -100,7 +100,7 @@ func noteOnTrial(trial *forecast.Trial) string {
 	isQueued := trial.Index >= 0
 	if isQueued {
 		if why, _ := trial.Plan.WhyImpossible(trial.Index); why != "" {
-			return cannotRun + why
+			return cannotRun + withoutReference(why)
 		}
 	}
 	const waits = "would wait, and its start cannot be forecast: "
@@ -110,7 +110,7 @@ func noteOnTrial(trial *forecast.Trial) string {
 	case trial.Ended != nil:
 		return "would end before it starts: " + trial.Ended.Reason
 	case isQueued:
-		return waits + trial.Plan.Why(trial.Index)
+		return waits + withoutReference(trial.Plan.Why(trial.Index))
 	}
 	return waits + "it " + trial.Job.GetReason()
 }

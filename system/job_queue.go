@@ -53,8 +53,8 @@ func (s *System) annotateJobs(
 // cannotRun begins a note on a job that no host could ever run.
 const cannotRun = "cannot run on the present hosts: "
 
-// WhyJobCannotRun returns a note if no host could run a role that waits for other jobs or roles.
-// Such a role is not in the queue yet. The note is empty otherwise, and unless this node leads.
+// WhyJobCannotRun returns a note if no host could run a role or world that is not in the queue yet
+// (fsm.State.UnstartedRoles). The note is empty otherwise, and unless this node leads.
 func (s *System) WhyJobCannotRun(name string, generation uint64) string {
 	l, err := s.admitted()
 	if err != nil || !l.schedules {

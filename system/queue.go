@@ -60,8 +60,11 @@ func (s *System) ExplainTurn(ctx context.Context, generation uint64) (note, team
 // world must wait. The number stays, so a retry gets the same one, and a watch misses nothing.
 func (s *System) AwaitDecision(ctx context.Context, answer *musterv1.UpsertWorldResponse) *musterv1.UpsertWorldResponse {
 	l, err := s.admitted()
-	if err != nil || !l.schedules || answer.GetCondition().GetStatus() == musterv1.Status_STATUS_PENDING {
+	if err != nil || !l.schedules {
 		return answer
+	}
+	if answer.GetCondition().GetStatus() == musterv1.Status_STATUS_PENDING {
+		return s.noteImpossibleWorld(answer)
 	}
 	timeout := time.NewTimer(planTimeout)
 	defer timeout.Stop()
@@ -95,6 +98,15 @@ func (s *System) AwaitDecision(ctx context.Context, answer *musterv1.UpsertWorld
 			return answer
 		}
 	}
+}
+
+// noteImpossibleWorld replaces the note on a new, deferred world if no host could run it.
+func (s *System) noteImpossibleWorld(answer *musterv1.UpsertWorldResponse) *musterv1.UpsertWorldResponse {
+	if why := s.WhyJobCannotRun("", answer.Generation); why != "" && answer.Changed {
+		answer = proto.CloneOf(answer) // the state keeps it for a retry
+		answer.Note = why
+	}
+	return answer
 }
 
 // AwaitJobDecision is AwaitDecision for a job. It adds a note if its first worlds must wait.

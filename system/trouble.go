@@ -55,7 +55,8 @@ func (s *System) MarkTroubleContext(ctx context.Context, jobs ...*musterv1.JobSu
 			job.AwaitsMaintenance = job.AwaitsMaintenance || queue.plan.AwaitsMaintenance(i)
 			job.Trouble = cmp.Or(job.Trouble, cannotStart(whyNever))
 		}
-		if job.Trouble == nil && job.Kind != musterv1.JobSummary_KIND_WORLD {
+		mayWaitOutsideQueue := job.Kind != musterv1.JobSummary_KIND_WORLD || job.Deferral != nil
+		if job.Trouble == nil && mayWaitOutsideQueue {
 			why := s.WhyJobCannotRun(job.Job, job.Generation)
 			job.Trouble = cannotStart(withoutCannotRun(why))
 		}

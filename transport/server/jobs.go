@@ -77,7 +77,7 @@ func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*muster
 // is not in the queue yet. The jobs must have their trouble.
 func (v *jobService) noteImpossibleJobs(jobs ...*musterv1.JobSummary) {
 	for _, job := range jobs {
-		if job.GetStatus() != musterv1.Status_STATUS_PENDING || job.Trouble == nil || job.Kind == musterv1.JobSummary_KIND_WORLD {
+		if job.GetStatus() != musterv1.Status_STATUS_PENDING || job.Trouble == nil {
 			continue
 		}
 		if why := v.s.cfg.System.WhyJobCannotRun(job.Job, job.Generation); why != "" {

@@ -31,7 +31,7 @@ type Trial struct {
 
 	// These tell why the job waits. They describe the moment after its submission.
 	Job   *musterv1.JobSummary
-	Roles []fsm.FutureRole  // those that wait for other jobs or roles
+	Roles []fsm.FutureRole  // those that wait outside the queue
 	Plan  *scheduler.Result // nil if the cluster does not schedule
 	Index int               // of its first world in Plan.Queue, or -1
 	// Ended is its last summary, if it ends in the expected run before it has started.
