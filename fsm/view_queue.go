@@ -145,23 +145,31 @@ func groupWaitingTasks(j *job) (groups []deferredTasks, queued uint32) {
 		}
 		groups[i].count += count
 	}
-	others := j.roles[0].countReplicas().Waiting
+	unborn := j.roles[0].countReplicas().Waiting
+	others := uint32(0) // without a hold or a begin time, and outside the queue
 	for _, w := range j.worlds() {
 		d := w.rec.Deferral
 		switch {
 		case MayAskForHosts(w.rec) && len(w.vacant) > 0:
 			queued++
-		case w.isDeferredAndWaits() && (d.Hold != nil || d.BeginUnixMs != 0):
+		case !w.isDeferredAndWaits():
+			continue
+		case d.Hold != nil || d.BeginUnixMs != 0:
 			add(d, w.rec.Generation, 1)
 		default:
-			continue
+			others++
 		}
-		others -= min(others, 1)
+		unborn -= min(unborn, 1)
+	}
+	if unborn > 0 && j.rec.Deferral != nil {
+		add(deferralOfRow(j), 0, unborn)
+	} else {
+		others += unborn
 	}
 	switch {
 	case others == 0:
-	case j.rec.Deferral != nil || j.awaitsOthers():
-		add(deferralOfRow(j), 0, others)
+	case j.awaitsOthers():
+		add(nil, 0, others)
 	case queued > 0:
 		queued += others
 	case j.rec.Spec.Array.GetAtOnce() > 0:
@@ -237,6 +245,9 @@ func (o *overviewReader) describeDeferred(s *State, row *musterv1.QueuedWorld, r
 func (o *overviewReader) describeDeferredJob(s *State, row *musterv1.QueuedWorld, j *job, d *musterv1.Deferral) {
 	if d == nil {
 		row.Obstacle, row.Why = musterv1.JobSummary_OBSTACLE_DEPENDENCY, j.rec.Condition.Reason
+		if j.rec.Deferral.GetHold() != nil { // its reason is the hold, from which these tasks were released
+			row.Why = "waits for other jobs"
+		}
 		return
 	}
 	o.describeDeferred(s, row, j.asWorld(), d)
