@@ -155,8 +155,9 @@ func readTimeLimit(value string) (jobChange, error) {
 type limitSetter func(_ *musterv1.SetTimeLimitRequest, old time.Duration) error
 
 // changeLimits calls set with the requests that reach all rows of one id. An array may have a
-// million waiting elements, so one request for the array comes first. Further ones correct the
-// elements that had other limits.
+// million waiting elements, so one request for the array changes them all. Further ones correct the
+// elements that had other limits. Those requests are also sent beforehand, since an element whose
+// correction is refused would be left with the limit of the array.
 func changeLimits(living []*jobRow, set limitSetter) error {
 	job := living[0].job
 	setWaiting := func(name string, old time.Duration) error {
@@ -165,24 +166,34 @@ func changeLimits(living []*jobRow, set limitSetter) error {
 	if job.Kind == musterv1.JobSummary_KIND_ROLES {
 		return changeLimitsOfRoles(living[0], set)
 	}
-	largest := largestWithoutWorlds(living)
-	var errOfJob error
-	if largest != nil {
-		errOfJob = setWaiting(job.Job, largest.limit)
-	}
-	return changeEachRow(living, func(r *jobRow) (err error) {
-		worlds := r.livingWorlds()
-		switch {
-		case len(worlds) > 0:
-			err = changeLimitsOfWorlds(worlds, set)
-		case largest != nil && r.limit == largest.limit:
-			err = errOfJob
-		default:
-			for i := 0; i < len(r.indexes) && err == nil; i++ {
-				err = setWaiting(taskName(job, r.indexes[i]), r.limit)
-			}
+	setSingly := func(r *jobRow) (err error) {
+		if worlds := r.livingWorlds(); len(worlds) > 0 {
+			return changeLimitsOfWorlds(worlds, set)
+		}
+		for i := 0; i < len(r.indexes) && err == nil; i++ {
+			err = setWaiting(taskName(job, r.indexes[i]), r.limit)
 		}
 		return err
+	}
+	largest := largestWithoutWorlds(living)
+	if largest == nil {
+		return changeEachRow(living, setSingly)
+	}
+
+	var errOfJob error
+	for _, r := range living {
+		if isPending(r) && r.limit != largest.limit {
+			errOfJob = cmp.Or(errOfJob, setSingly(r))
+		}
+	}
+	if errOfJob == nil {
+		errOfJob = setWaiting(job.Job, largest.limit)
+	}
+	return changeEachRow(living, func(r *jobRow) error {
+		if len(r.livingWorlds()) == 0 && r.limit == largest.limit {
+			return errOfJob
+		}
+		return setSingly(r)
 	})
 }
 
