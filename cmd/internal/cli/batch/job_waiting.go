@@ -20,7 +20,7 @@ import (
 //	is held                 JobHeldUser, JobHeldAdmin   its begin time, if any
 //	awaits a dependency     Dependency                  its late start, or else its begin time
 //	has a begin time        BeginTime                   its late start, or else its begin time
-//	is in the queue         see whyPending              that of its reservation, or its late start
+//	is in the queue         see whyPending              its late start, at most that of its reservation
 //
 // The late start is the leader's forecast for the case that every job uses its whole time limit.
 // A row of several elements shows the first of their starts.
@@ -73,7 +73,7 @@ func (r *jobRow) expectedStart() time.Time {
 	case r.isDeferred():
 		return cmp.Or(r.lateStart, r.begin())
 	case r.hasAllWaitingParts():
-		return cmp.Or(timeOfMs(r.job.StartsByUnixMs), r.lateStart)
+		return earlierStart(timeOfMs(r.job.StartsByUnixMs), r.lateStart)
 	}
 	return r.lateStart
 }
@@ -150,7 +150,7 @@ func readStartsOfTasks(ctx context.Context, cluster *client.Cluster, rows []*job
 		for _, index := range firstOf(r) {
 			name := taskName(r.job, index)
 			if w := queued[name]; w != nil {
-				r.setTaskStart(index, cmp.Or(timeOfMs(w.StartsByUnixMs), r.lateStartBy(w.Forecast)))
+				r.setTaskStart(index, earlierStart(timeOfMs(w.StartsByUnixMs), r.lateStartBy(w.Forecast)))
 			} else if index == r.indexes[0] && hasForecasts {
 				explained, _ := cluster.Explain(ctx, &musterv1.ExplainRequest{World: name, Forecast: true})
 				r.setTaskStart(index, r.lateStartBy(explained.GetForecast()))
@@ -163,9 +163,15 @@ func readStartsOfTasks(ctx context.Context, cluster *client.Cluster, rows []*job
 // setTaskStart notes the start of an element, which may be unknown. The row has the earliest.
 func (r *jobRow) setTaskStart(index uint32, start time.Time) {
 	r.taskStarts[index] = start
-	if r.lateStart.IsZero() || (!start.IsZero() && start.Before(r.lateStart)) {
-		r.lateStart = start
+	r.lateStart = earlierStart(r.lateStart, start)
+}
+
+// earlierStart returns the earlier of two starts, each of which may be unknown.
+func earlierStart(a, b time.Time) time.Time {
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
+		return b
 	}
+	return a
 }
 
 // lateStartBy is lateStartOf for a row. It is also zero if the row starts at its begin time.

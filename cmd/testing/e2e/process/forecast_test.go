@@ -1,6 +1,7 @@
 package process
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -99,4 +100,33 @@ func TestForecast_SlurmsCommandsTellTheLateStart(t *testing.T) {
 	held := submit("--hold")
 	require.Equal(t, "N/A", u.sh("squeue -h --start -o %S -j "+held))
 	u.awaitOutput(`start time is unknown\n.*cannot be forecast: it waits for`, "sbatch --test-only -d afterok:"+held+" --wrap true 2>&1")
+}
+
+// A reservation allows for the grace period of the running job, but a late start does not.
+func TestForecast_SqueueKeepsTheOrderOfStarts(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	u := newBatchPool(t, 1, longLease...).user(t)
+	const submit = "muster submit --gpus 4 --no-torchrun --time 10m "
+	u.sh(submit + "--name first --grace 30m -- sleep 600 && muster world wait first --for live")
+	u.sh(submit + "--name reserved -- true && " + submit + "--name behind -- true")
+	u.awaitOutput(`^\d\S+ reserved\n\d\S+ behind\n$`, "squeue -h --start -o '%S %j'")
+}
+
+// Otherwise the owner would only learn at the begin time that the job cannot start.
+func TestForecast_ADeferredJobLearnsThatItCannotRun(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	u := newBatchPool(t, 1, longLease...).user(t)
+	const cannotRun = `cannot run on the present hosts: no host has 5 GPUs`
+	for i, flags := range []string{"--hold", "--begin 1h", "--hold --array 0-1", "--begin 1h --array 0-1"} {
+		name := fmt.Sprint("large", i)
+		options := " --name " + name + " --gpus 5 --no-torchrun " + flags + " -- true 2>&1"
+		u.awaitOutput(cannotRun, "muster submit --dry-run"+options)
+		require.Regexp(t, cannotRun, u.sh("muster submit"+options))
+		u.awaitOutput(`no host has 5 GPUs`, "muster explain "+name)
+		u.awaitOutput(`no host has 5 GPUs`, "muster jobs "+name)
+	}
+	u.awaitOutput("^BeginTime\nJobHeldUser\n$", "squeue -h -o %r | sort -u")
+	require.NotContains(t, u.sh("muster submit --name small --hold -- true 2>&1 && muster explain small"), "cannot")
 }
