@@ -433,7 +433,8 @@ func IsUnixUser(name string) bool {
 
 // grantUnixUser sets the Unix user in the new grant of rec, which has none yet. A user or an
 // operator keeps its earlier Unix user unless the request changes or removes it. A new Unix user
-// ends the present token, since any operator of the team may have taken that token.
+// ends the present token, since any operator of the team may have taken that token. Each change
+// ends the Unix logins of the earlier Unix user.
 func (s *State) grantUnixUser(rec *musterv1.AccessRecord, grant *musterv1.Grant, q *musterv1.InviteRequest) *musterv1.Outcome {
 	earlier, requested := rec.Grant.GetUnixUser(), q.Grant.UnixUser
 	switch {
@@ -445,6 +446,7 @@ func (s *State) grantUnixUser(rec *musterv1.AccessRecord, grant *musterv1.Grant,
 		return refuseField(musterv1.Reason_REASON_INVALID, "uses",
 			"a group cannot have a Unix user; invite each person by name")
 	case q.NoUnixUser || !mayHaveUnixUser(grant.Role):
+		rec.LoginSerial = 0
 		return nil
 	}
 	grant.UnixUser = cmp.Or(requested, earlier)

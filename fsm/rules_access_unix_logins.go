@@ -24,8 +24,8 @@ import (
 //	several                              is refused
 //
 // Only the first login of an identity is a command (applyVouch). It gives the identity a login
-// serial, which stands in for the serial of a credential. A new Unix user resets the serial, and a
-// record that replaces a revoked one has none. So neither revives an earlier token.
+// serial, which stands in for the serial of a credential. A change of the Unix user resets the
+// serial, and a record that replaces a revoked one has none. So neither revives an earlier token.
 //
 // The leader signs the Caller of a login, and that is the token (view_unix_logins.go). The state
 // does not store it. Each request checks the identity, the rule and the host again

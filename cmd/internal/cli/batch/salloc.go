@@ -166,6 +166,7 @@ func (s *session) supervise(command *exec.Cmd, signals <-chan os.Signal) (code i
 			revoked = nil
 			finish = func(batchnode.Status) {}
 			s.reportRevocation()
+			s.lease.Close() // If only the user's access has ended, the lease would keep the job.
 			if s.killSignal != 0 {
 				_ = command.Process.Signal(s.killSignal) // it may have exited
 			}
