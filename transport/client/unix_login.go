@@ -108,7 +108,9 @@ func (l *unixLogin) get(ctx context.Context) (string, error) {
 		return "", outage("cannot log in: the token expired before it was used")
 	case token == "":
 		return "", err
-	case isDoubted && Denied(err): // it says more than the server's refusal
+	case isDoubted && err != nil:
+		// A refusal says more than the server's. An outage is awaited, because a token can expire on
+		// the servers a moment earlier than here.
 		return "", err
 	}
 	return token, nil

@@ -92,6 +92,25 @@ func TestUnixLogin_KeepsItsTokenUntilItExpires(t *testing.T) {
 	}
 }
 
+func TestUnixLogin_AwaitsTheAgentOnceAServerHasRefusedTheToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := &loginAgent{}
+		login := &unixLogin{call: agent.call}
+		_, err := login.get(t.Context())
+		require.NoError(t, err)
+
+		agent.change(func(a *loginAgent) { a.err = syscall.ECONNREFUSED })
+		login.doubt()
+		_, err = login.get(t.Context())
+		require.True(t, rpcstatus.Transient(err), err)
+
+		agent.change(func(a *loginAgent) { a.err = nil })
+		token, err := login.get(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, "2", token)
+	})
+}
+
 func TestUnixLogin_FollowsARotation(t *testing.T) {
 	agent := &loginAgent{greeting: loginsocket.Greeting{Servers: []string{"a:1"}, Fingerprint: "old"}}
 	i := &identity{unix: &unixLogin{call: agent.call}}

@@ -27,6 +27,7 @@ from ._input import config_path
 _SERVER_NAME = "muster"
 _LOGIN = re.compile(r"(m[tp]1-)([0-9a-v]{26})([0-9a-v]{52}(?:\.[!-?A-~]+)?)(?:@(.*))?")
 _PASS = "mp1-"
+_GREETING_TIMEOUT = 1.0  # seconds for which a frozen agent may delay a connection
 _PEM = re.compile("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 # The extensions of a trust anchor in DER: only basicConstraints, with CA:TRUE.
 _IS_AUTHORITY = bytes.fromhex("a3133011300f0603551d130101ff040530030101ff")
@@ -227,6 +228,8 @@ class Identity:
             if ca and any(b"Muster cluster" in der for der in _certificates(ca.decode("latin-1"))):
                 return _secure(address, credentials), ""
             return grpc.secure_channel(address, credentials, _OPTIONS), ""
+        if self.unix and self._authorities:  # grpcio would not report that the known authority has been retired
+            self.unix.ask_for_fingerprint(min(timeout, _GREETING_TIMEOUT))
         try:
             return self._dial_pinned(address, timeout)
         except Untrusted:

@@ -123,7 +123,7 @@ class UnixLogin:
             renewal.join(timeout)
             waiting = NoToken("cannot log in: the agent of this machine is still waiting for the user directory or for a leader")
             failure = waiting if renewal.is_alive() else self._failure
-            if failure and (failure.is_final or time.monotonic() >= self._expires):
+            if failure:  # also for a doubted token, which can expire on the servers a moment earlier than here
                 raise NoToken(str(failure), failure.is_final)
         return self._token
 
