@@ -30,6 +30,7 @@ func (s *Size) ApplyDefaultPartition(partition string) {
 	if partition != "" && s.given.Value("partition") == "" {
 		setting := Setting{Option: SbatchOptions().Named("partition"), Value: partition, Origin: "the cluster setting default-partition"}
 		s.given = append(slices.Clip(s.given), setting)
+		s.defaultPartition = partition
 	}
 }
 

@@ -220,7 +220,12 @@ func (s Size) candidates(pool []Host, labels map[string]string, nodes int) []Hos
 // placeOn chooses a number of nodes from least to most for the given hosts, by rule 2 above.
 func (s Size) placeOn(hosts []Host, least, most int) (Placement, error) {
 	if len(hosts) == 0 {
-		return Placement{}, s.Blame("nodelist nodefile exclude constraint partition", "no host meets all conditions of the job; see 'muster hosts'")
+		const conditions = "nodelist nodefile exclude constraint partition"
+		if s.defaultPartition != "" {
+			return Placement{}, s.Blame(conditions, "no host of the default partition %s meets all conditions of the job; "+
+				"give --partition, or see 'muster hosts'", s.defaultPartition)
+		}
+		return Placement{}, s.Blame(conditions, "no host meets all conditions of the job; see 'muster hosts'")
 	}
 	capacities, free := map[Share]int{}, map[Share]int{} // the number of hosts of each size
 	for _, h := range hosts {

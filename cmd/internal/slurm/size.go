@@ -30,6 +30,8 @@ type Size struct {
 	// GPUType is a model such as a100. gpuTypeSetting is the setting that names it.
 	GPUType        string
 	gpuTypeSetting Setting
+	// defaultPartition is set if the job has the cluster's default, since it names no partition.
+	defaultPartition string
 	// These are megabytes. At most one of them is set.
 	Memory, MemoryPerCPU, MemoryPerGPU int
 	Overcommit                         bool

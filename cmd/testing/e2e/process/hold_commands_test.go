@@ -91,6 +91,7 @@ func TestHoldCommands(t *testing.T) {
 			sbatch -QW -o out --wrap 'echo $SLURM_JOB_PARTITION'; cat out
 			salloc -Q printenv SLURM_JOB_PARTITION
 			srun -Q printenv SLURM_JOB_PARTITION SLURMD_NODENAME`))
+		u.awaitOutput("no host of the default partition gpu", "sbatch --wrap true -w "+batchHostPrefix+"1 2>&1 || true")
 	})
 }
 
