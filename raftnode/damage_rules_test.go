@@ -97,7 +97,7 @@ func TestDoubt_TrustsNoLeaderWithoutAMajority(t *testing.T) {
 		isMute.Store(true)
 		c.Isolate(deposed.Name)
 		write(t, c, "precious")
-		c.Kill(victim.Name)
+		killIdle(c, victim)
 		c.Kill(holder.Name)
 		d.change(t, victim, undoLastWrite)
 		c.Heal()
@@ -126,7 +126,7 @@ func TestDoubt_UnderALeaderLastsUntilTheLogIsComplete(t *testing.T) {
 	inCluster(t, clusterConfig{Nodes: 5, Storage: open, Configure: configure}, func(t *testing.T, c *cluster) {
 		_, others := settled(t, c)
 		victim := others[0]
-		c.Kill(victim.Name)
+		killIdle(c, victim)
 		c.Kill(others[1].Name)
 		d.change(t, victim, undoLastWrite)
 		unreachable.Store(victim.Address)

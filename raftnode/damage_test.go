@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -42,6 +43,13 @@ func (d *dirs) change(t *testing.T, m *member, edit func(b []byte)) {
 
 func undoLastWrite(b []byte) { b[newerMetaPage(b)+32] ^= 1 }
 
+// killIdle kills a member whose last write must stay its last entry. Raft stores its term again if
+// it handles a leader's message while it stops, so the member first handles all pending messages.
+func killIdle(c *cluster, m *member) {
+	synctest.Wait()
+	c.Kill(m.Name)
+}
+
 // spoilEntry damages the line that settled writes.
 func spoilEntry(b []byte) { copy(b, bytes.ReplaceAll(b, []byte("before"), []byte("cefore"))) }
 
@@ -66,7 +74,7 @@ func TestDoubt_ElectsNoLeaderWithoutTheLostWrite(t *testing.T) {
 		victim, laggard := others[0], others[1]
 		c.Kill(laggard.Name)
 		write(t, c, "precious")
-		c.Kill(victim.Name)
+		killIdle(c, victim)
 		c.Kill(holder.Name)
 		d.change(t, victim, undoLastWrite)
 		c.Restart(laggard.Name)
@@ -116,7 +124,7 @@ func TestDoubt_EndsThroughALeaderWhileAVoterIsAway(t *testing.T) {
 	onFiles(t, 5, func(t *testing.T, c *cluster, d *dirs) {
 		leader, others := settled(t, c)
 		c.Kill(others[0].Name)
-		c.Kill(others[1].Name)
+		killIdle(c, others[1])
 		d.change(t, others[1], undoLastWrite)
 		c.Restart(others[1].Name)
 		awaitNoProblem(c)

@@ -247,7 +247,7 @@ func TestDoubt_VotesAfterItsLeaderHasDied(t *testing.T) {
 		victim := others[0]
 		write(t, c, "precious")
 		c.RequireConverged()
-		c.Kill(victim.Name)
+		killIdle(c, victim)
 		d.change(t, victim, undoLastWrite)
 		losesEntries.Store(true)
 		c.Restart(victim.Name)
@@ -326,7 +326,7 @@ func TestDoubt_OfTwoVotersFindsTheWriteOnASpare(t *testing.T) {
 		write(t, c, "precious")
 		c.RequireConverged()
 		for _, m := range []*member{others[0], leader} {
-			c.Kill(m.Name)
+			killIdle(c, m)
 			d.change(t, m, undoLastWrite)
 		}
 		for _, m := range c.Members[:3] {
