@@ -70,6 +70,15 @@ func TestForecast_CommandsTellWhenJobsStart(t *testing.T) {
 	require.Positive(t, c.Leader().metric("muster_forecast_runs_total"))
 }
 
+// A dry run creates no job, so `muster explain` would not find it.
+func TestForecast_ADryRunDoesNotReferToExplain(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	u := newBatchPool(t, 1, longLease...).user(t)
+	u.sh("muster cordon " + batchHostPrefix + "1")
+	u.awaitOutput(`no host in service meets its requirements\n`, "muster submit --dry-run --on rack=3 -- true 2>&1")
+}
+
 // TestForecast_SlurmsCommandsTellTheLateStart has a host that each job fills for its time limit.
 func TestForecast_SlurmsCommandsTellTheLateStart(t *testing.T) {
 	need.RealTime(t)
