@@ -297,6 +297,22 @@ with mock.patch.object(_unix_login, "_call", side_effect=[{"token": t, "seconds"
 `)
 		require.Equal(t, "next", m.mustAs("ann", python))
 	})
+
+	t.Run("Python awaits the agent once a server has refused the token", func(t *testing.T) {
+		m := lab.in(t)
+		python := m.python("awaits", `from unittest import mock
+from muster import _unix_login
+login = _unix_login.UnixLogin()
+login.token(60)
+login.doubt()
+with mock.patch.object(_unix_login, "_call", side_effect=_unix_login.NoToken("the agent is down")):
+    try:
+        print("it has kept", login.token(60))
+    except _unix_login.NoToken as failure:
+        print(f"{failure}, final: {failure.is_final}")
+`)
+		require.Equal(t, "the agent is down, final: False", m.mustAs("ann", python))
+	})
 }
 
 func TestUnixLogin_AgentRestartsDuringAnOutage(t *testing.T) {
