@@ -17,7 +17,11 @@ import (
 // For example, a host with 8 GPUs returns with 0, and then joins again with 7: 8 are expected.
 // After an uncordon, a join with 7 raises no alarm.
 //
-// Script in testdata: hosts_fewer_gpus.txt.
+// A place that was given out before the GPUs appeared has none of them. It no longer fits its host,
+// so it is given out again before it starts, or at its next restart. If the agent has received one
+// of its orders already, the agent refuses them all as late (rules_failure_late_hosts.go).
+//
+// Scripts in testdata: hosts_fewer_gpus.txt and hosts_gpus_appear.txt.
 
 // expectedGPUs returns HostRecord.expected_gpus after a join. earlier is the record that the join
 // replaces, and may be nil.
@@ -45,6 +49,32 @@ func (h *host) missesGPUs(w *musterv1.WorldRecord) bool {
 	asks := DemandOf(w)
 	takesAnyGPUs := asks.SlotGPUs || asks.SeesAllGPUs
 	return asks.wholeHosts || (takesAnyGPUs && len(h.rec.Spec.Devices) == 0)
+}
+
+// lacksNewGPUs reports whether a place would get GPUs that it lacks, if it got its host now.
+func (s *State) lacksNewGPUs(w *world, p *musterv1.PlaceRecord) bool {
+	if !s.follows(placesGetNewGPUs) {
+		return false
+	}
+	h, asks := s.hostAt(p.Host), DemandOf(w.rec)
+	if asks.wholeHosts {
+		return len(h.freeDevices()) > 0
+	}
+	return len(p.Devices) == 0 && asks.EachOn(h.rec.Spec).GPUs > 0
+}
+
+// orderMissesGPUs returns SpawnOrder.MissesGpus for the ranks of a place.
+func (s *State) orderMissesGPUs(w *world, place uint32) bool {
+	p, _ := w.places.Get(place)
+	if s.hostAt(p.Host).missesGPUs(w.rec) {
+		return true
+	}
+	if !s.lacksNewGPUs(w, p) {
+		return false
+	}
+	// A place in which a rank has started cannot move, so a refusal would only delay the others.
+	_, anyHasStarted := s.countOrderedRanksOfPlace(w, p)
+	return !anyHasStarted
 }
 
 // emitMissingGPUs emits an event if a host that has joined lacks GPUs.

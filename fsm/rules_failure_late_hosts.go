@@ -18,11 +18,12 @@ import (
 // is twice as long as the last. The start timeout waits meanwhile, and so does the time limit
 // unless other ranks run.
 //
-// A refused place keeps its host, and so its turn before later worlds. It moves in three cases:
+// A refused place keeps its host, and so its turn before later worlds. It moves in four cases:
 //
 //   - Another host has room at present, and has not been late for the world.
 //   - It is not place 0. Other ranks run then, and are patient only while their world is Pending.
 //   - It lacks GPUs that its host has yet to offer: see missesGPUs.
+//   - It no longer fits its host, whose agent has joined again since the order.
 //
 // For example, the only host refuses a world at 0 s, 2 s and 6 s. Its /home is mounted at 10 s, so
 // the world starts at 14 s. With a second host that has room, the world starts there at 0 s.
@@ -93,7 +94,7 @@ func (s *State) hostIsLate(w *world, slot Slot, rec *record, exit *musterv1.Exit
 
 // leavesLateHost reports whether a refused place should get another host.
 func (s *State) leavesLateHost(w *world, p *musterv1.PlaceRecord) bool {
-	if p.Place != 0 {
+	if p.Place != 0 || !s.stillFits(w, p) {
 		return true
 	}
 	_, endOfPlace := RanksOf(w.rec, 0)

@@ -66,6 +66,8 @@ const (
 	hostsMayBeLate = version7
 	// Before, nothing noted that a host had returned with fewer GPUs.
 	missingGPUsAreNoted = version7
+	// Before, a place started without the GPUs of its slots if those had appeared meanwhile.
+	placesGetNewGPUs = version7
 	// Before, a late fabric or a missing node had the text of a driver that needs a reboot.
 	latePartsCloseHosts = version7
 	// Before, each place got its GPUs by itself, and kept them if their positions came later.

@@ -336,7 +336,7 @@ func (s *State) takeBackUnsuitable(places []*musterv1.PlaceRecord) {
 }
 
 // stillFits reports whether the host of a place has what the place needs. An agent that joins again
-// may offer less than before, or have other labels.
+// may offer less than before, have other labels, or bring GPUs that the place should have.
 func (s *State) stillFits(w *world, p *musterv1.PlaceRecord) bool {
 	h := s.hostAt(p.Host)
 	asks := DemandOf(w.rec)
@@ -360,7 +360,8 @@ func (s *State) stillFits(w *world, p *musterv1.PlaceRecord) bool {
 	if asks.wholeHosts {
 		hasRoom = h.stillFitsWhole(w.rec, p)
 	}
-	return hasRoom && !h.withholds(p) && !LacksUser(w.rec, p.Host)
+	hasItsGPUs := !h.withholds(p) && !s.lacksNewGPUs(w, p)
+	return hasRoom && hasItsGPUs && !LacksUser(w.rec, p.Host)
 }
 
 // isOverfullFor reports whether the places and survivors on h exceed its offer in a resource that a

@@ -204,6 +204,9 @@ func (s *script) printOrder(o *musterv1.Order) string {
 		if w.Spawn.OnlyDevices {
 			devices += ", no other GPU"
 		}
+		if w.Spawn.MissesGpus {
+			devices += ", misses GPUs"
+		}
 		return fmt.Sprintf("start %s of %d, local rank %d of %d, place %d of %d%s, meet at %s:%d", s.printRef(w.Spawn.Proc), w.Spawn.WorldSize,
 			w.Spawn.LocalRank, w.Spawn.LocalWorldSize, w.Spawn.Place, w.Spawn.Places, devices, w.Spawn.MasterAddress, w.Spawn.MasterPort)
 	case *musterv1.Order_StopRank:

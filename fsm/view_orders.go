@@ -183,7 +183,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		// Its room.
 		Devices:      devices,
 		OnlyDevices:  onlyDevices,
-		MissesGpus:   s.hostOf(w, rec.rank).missesGPUs(w.rec),
+		MissesGpus:   s.orderMissesGPUs(w, place),
 		PlaceDevices: s.fencedDevices(w, place),
 		Resources:    s.resourcesOf(w, place),
 		Ulimits:      spec.Ulimits,

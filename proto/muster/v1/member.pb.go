@@ -1007,7 +1007,8 @@ type SpawnOrder struct {
 	TimeLeftNs *int64 `protobuf:"varint,540,opt,name=time_left_ns,json=timeLeftNs,proto3,oneof" json:"time_left_ns,omitempty"`
 	// The host may refuse this order with Exit.host_is_late.
 	AcceptsLateHost bool `protobuf:"varint,700,opt,name=accepts_late_host,json=acceptsLateHost,proto3" json:"accepts_late_host,omitempty"`
-	// The host has fewer GPUs than before, and the rank would have got the missing ones unasked.
+	// The rank lacks GPUs that it would have got unasked. The host has fewer GPUs than before, or
+	// they have appeared after the rank got its place.
 	MissesGpus    bool `protobuf:"varint,701,opt,name=misses_gpus,json=missesGpus,proto3" json:"misses_gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -99,6 +100,26 @@ func TestLateGPUs_AreOfferedAndMissingOnesRaiseAnAlarm(t *testing.T) {
 	c.awaitNoAlarmOfGPUs()
 	h.reboot(3)
 	c.awaitNoAlarmOfGPUs()
+	c.RequireConverged()
+}
+
+// The cluster may place a job in the last moment of the agent that lacks the GPUs.
+func TestLateGPUs_GoToAJobThatWasPlacedWithoutThem(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	c := New(t, "--lease", "10s")
+	h := newBootingHost(t, c, fakegpu.New(t, 4), 4, "--slots", "4")
+	h.reboot(0)
+	c.shows(`it offers 0 of 4`, "status")
+
+	h.Signal(syscall.SIGSTOP)
+	c.succeeds("submit", "--name", "unasked", "--procs", "2", "--", "printenv", "CUDA_VISIBLE_DEVICES")
+	c.shows(`Status: +Starting`, "world", "get", "unasked")
+	h.Kill()
+	h.setNodes(4)
+	h.Again()
+
+	require.Regexp(t, `^\d,\d$`, strings.Join(printedGPUs(c, "unasked"), " "))
 	c.RequireConverged()
 }
 
