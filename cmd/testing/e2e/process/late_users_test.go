@@ -31,7 +31,7 @@ func TestBootGrace_EachKindOfJobWaitsForItsDirectory(t *testing.T) {
 	t.Parallel()
 	c, mount := New(t, "--lease", "10s"), filepath.Join(t.TempDir(), "nfs")
 	a := returnedHost(t, c, "a", "--slots", "16", "--cpus", "32")
-	returnedHost(t, c, "b", "--slots", "16", "--cpus", "32")
+	b := returnedHost(t, c, "b", "--slots", "16", "--cpus", "32")
 	const script = `echo ran >>"$0"`
 	kinds := map[string][]string{
 		"plain":    {},
@@ -59,11 +59,16 @@ func TestBootGrace_EachKindOfJobWaitsForItsDirectory(t *testing.T) {
 	code, _, _ := c.Muster("submit", "--wait", "--", "mistyped")
 	require.Equal(t, 127, code)
 
-	// The wait outlasts a leader, a restore and a reload.
+	// The wait outlasts a leader, a restore and a reload. A run that is in a backup is lost if it ends
+	// before the restore, even by a refusal. So the agents stand still meanwhile.
+	a.Signal(syscall.SIGSTOP)
+	b.Signal(syscall.SIGSTOP)
 	c.succeeds("cluster", "transfer-leader")
 	saved := filepath.Join(t.TempDir(), "saved")
 	c.succeeds("state", "save", saved)
 	c.succeeds("state", "restore", saved, "--yes")
+	a.Signal(syscall.SIGCONT)
+	b.Signal(syscall.SIGCONT)
 	a.from = len(a.Log())
 	a.Signal(syscall.SIGHUP)
 	c.joined(a)
