@@ -43,7 +43,7 @@ type generator struct {
 
 // newGenerator starts a cluster with small tables, which overflow soon. Every fifth one begins
 // under rules of version 1, a tenth each under versions 2 to 4, and a twentieth each under
-// versions 5 and 6. Teams share two pools in seven.
+// versions 5 to 7. Teams share two pools in seven.
 func newGenerator(seed uint64) *generator {
 	g := &generator{Machine: fsmtest.NewMachine(), rng: rand.New(rand.NewPCG(seed, 1))}
 	if seed%3 != 2 {
@@ -81,6 +81,9 @@ func newGenerator(seed uint64) *generator {
 	}
 	if seed%20 == 2 {
 		start.MachineVersion = 6
+	}
+	if seed%20 == 7 {
+		start.MachineVersion = 7
 	}
 	if seed%7 < 2 {
 		start.Fingerprints, g.ending, g.obedient = []string{"aaaa"}, 1, 90

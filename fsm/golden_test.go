@@ -28,7 +28,7 @@ const goldenDir = "testdata/golden"
 //	NAME.state   the state after the last entry
 //	NAME.digest  its digest
 //
-// MUSTER_GOLDEN=v7 writes v7.zip. Do that once, for a release.
+// MUSTER_GOLDEN=v8 writes v8.zip. Do that once, for a release.
 func TestGolden(t *testing.T) {
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
 		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))

@@ -18,7 +18,7 @@ import musterv1 "muster/proto/muster/v1"
 // upgrade_*.txt show clusters that move to the next one.
 
 // MachineVersion is the newest version of the rules that this binary knows.
-const MachineVersion = version7
+const MachineVersion = version8
 
 const (
 	version2 = 2
@@ -27,6 +27,7 @@ const (
 	version5 = 5
 	version6 = 6
 	version7 = 7
+	version8 = 8
 )
 
 // follows reports whether the behaviour of a gate applies.
@@ -54,7 +55,9 @@ func refuseVersion5() *musterv1.Outcome {
 		"this requires rules of version 6; see 'muster cluster upgrade-check'")
 }
 
-// The gates of version 7, which is open.
+// Version 8 is open. Its gates go here.
+
+// The gates of version 7.
 const (
 	// Before, no host could vouch for a Unix user, and a forgotten identity left no bar.
 	hostsVouchForUsers = version7

@@ -14,7 +14,12 @@ import (
 
 const (
 	// Current is the newest version of the rules whose requests a client of this tree can make.
-	Current = 7
+	Current = 8
+	// Oldest is the oldest version of the rules under which a cluster serves requests. It is also the
+	// oldest version that a server, an agent or a client may have.
+	Oldest = 7
+	// OldestRelease is the first release that has version Oldest.
+	OldestRelease = "v1.6.0"
 	// Key is the metadata in which a client sends Current. Clients without it have version 1.
 	Key = "muster-version"
 

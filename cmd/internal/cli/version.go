@@ -14,7 +14,7 @@ import (
 
 // release is the version of this source tree, and the first row in reference/releases.md. The
 // Makefile reads this constant.
-const release = "v1.6.0"
+const release = "v1.7.0-dev"
 
 // version is the name of this build. Main sets it.
 var version = release

@@ -13,7 +13,7 @@ from ._errors import Refused
 from ._ulimits import drop_ulimits
 
 # Sent with every call: the newest version of the rules whose requests this package can make.
-METADATA = ("muster-version", "7")
+METADATA = ("muster-version", "8")
 _NUMBERS_PER_VERSION = 100
 _JOB_RESTART_SINCE = 3
 _IMAGE_LOGINS_SINCE = 5
