@@ -23,7 +23,8 @@ const checksums = "3fba86d49b0cc052e8689ce05d18daea88e383c5aa6e54bcc35ec0ec21b68
 	"e4a2718b101b13e52a962e4e80f6daa3d6f6a31222784dd178a760a4ec80f025  " + formats + "/0fd74139.sha256\n" +
 	"61444ad102e6695cf60219e477558368d43b8ca236781311eb097554a5f8c580  " + formats + "/f53cb5b4.sha256\n" +
 	"1827f73fef64ba8002d98ea6954b9730437d9b0f32297f5f18f515b175e4363c  " + formats + "/e02c20e5.sha256\n" +
-	"229a824d019942c209516a729cc22a79c93f9f1ae8ed3ab272832151f9d7e224  " + formats + "/53644872.sha256\n"
+	"229a824d019942c209516a729cc22a79c93f9f1ae8ed3ab272832151f9d7e224  " + formats + "/53644872.sha256\n" +
+	"807261ca70963838f58567ab235c09977aa4e051a3902f478e419475a06cddfa  " + formats + "/1860866f.sha256\n"
 
 // moved maps the paths in the lists of checksums to today's, since the lists never change.
 var moved = strings.NewReplacer(
