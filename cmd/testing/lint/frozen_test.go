@@ -34,6 +34,10 @@ var moved = strings.NewReplacer(
 	"cmd/muster/testdata/", "cmd/internal/cli/testdata/",
 )
 
+// retiredList matches the line of a list of names that a release before v1.6.0 had promised. Only
+// the stored data of those releases is still promised.
+var retiredList = regexp.MustCompile(`(?m)^\w+  cmd/testing/compat/testdata/releases/(72d4c91|fdcbaa64|0fd74139|f53cb5b4|e02c20e5|53644872)/.*\n`)
+
 // thawed returns the files of a list in the form of sha256sum that have changed or vanished.
 func thawed(tree fs.FS, list string) (files []string) {
 	for line := range strings.Lines(list) {
@@ -53,7 +57,7 @@ func TestReleases_FilesAreFrozen(t *testing.T) {
 	for _, name := range lists {
 		list, err := fs.ReadFile(tree, name)
 		require.NoError(t, err)
-		frozen += moved.Replace(string(list))
+		frozen += retiredList.ReplaceAllString(moved.Replace(string(list)), "")
 	}
 	require.Empty(t, thawed(tree, frozen), "these files of a release have changed or vanished; restore them with git, and mend the code")
 	require.NoError(t, fs.WalkDir(tree, formats, func(name string, entry fs.DirEntry, err error) error {
@@ -64,8 +68,8 @@ func TestReleases_FilesAreFrozen(t *testing.T) {
 	}))
 }
 
-// TestReleases_AllAreFrozen: each release in the manual's table has archives and lists. That with
-// the earlier format has a migration instead.
+// TestReleases_AllAreFrozen: each release in the manual's table has archives, and from v1.6.0 on
+// lists. That with the earlier format has a migration instead.
 func TestReleases_AllAreFrozen(t *testing.T) {
 	tree := os.DirFS(root)
 	table, err := fs.ReadFile(tree, "deploy/docs/reference/releases.md")
@@ -73,7 +77,12 @@ func TestReleases_AllAreFrozen(t *testing.T) {
 	rows := regexp.MustCompile(`(?m)^\| (v[1-9][0-9.]+) \| ([0-9a-f]+) \|`).FindAllStringSubmatch(string(table), -1)
 	require.Len(t, rows, strings.Count(checksums, "\n"), "the table must have the frozen releases; make test-upgrade reads its rows")
 	for _, row := range rows {
-		for _, name := range []string{formats + "/%s.tar.gz", formats + "/agents/%s.tar.gz", "cmd/testing/compat/testdata/releases/%s"} {
+		const list = "cmd/testing/compat/testdata/releases/%s/commands.txt"
+		names := []string{formats + "/%s.tar.gz", formats + "/agents/%s.tar.gz"}
+		if !retiredList.MatchString(fmt.Sprintf("0  "+list+"\n", row[2])) {
+			names = append(names, list)
+		}
+		for _, name := range names {
 			_, err := fs.Stat(tree, fmt.Sprintf(name, row[2]))
 			require.NoError(t, err, "%s is not frozen; see deploy/docs/internals/checklists.md", row[1])
 		}
