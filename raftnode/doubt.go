@@ -195,7 +195,7 @@ func (n *Node) askKnownNodes() (asked []string, all answers) {
 			break
 		}
 		asked = append(asked, further...)
-		maps.Copy(all, ask(n.ctx, further, n.network.ProbeNode))
+		maps.Copy(all, ask(n.ctx, further, n.network.Probe))
 	}
 	maps.DeleteFunc(all, func(_ string, w *musterv1.PeerWelcome) bool { return w.ClusterId != cluster && w.ClusterId != "" })
 	return asked, all

@@ -142,7 +142,9 @@ func (n *Network) welcome(hello *musterv1.PeerHello) *musterv1.PeerWelcome {
 	last, applied := n.cfg.Indexes()
 	w := &musterv1.PeerWelcome{ClusterId: id.ClusterID, ServerId: id.ServerID, ProcessId: n.processID, Name: id.Name,
 		LastIndex: last, AppliedIndex: applied, Error: refusal, Leader: n.cfg.Leader(), Impaired: n.cfg.Impaired(), Files: n.files()}
-	n.exchangeLogs(hello, w)
+	if hello.GetPurpose() == musterv1.PeerHello_PURPOSE_PROBE && n.open.Load() && refusal == "" {
+		w.Log = n.describeLog()
+	}
 	for name, address := range n.memberAddresses() {
 		w.Members = append(w.Members, &musterv1.PeerAddress{Name: name, Address: address})
 	}

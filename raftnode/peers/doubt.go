@@ -55,22 +55,6 @@ func (t *Transport) interceptInDoubt(rpc raft.RPC) (answered bool) {
 	return true
 }
 
-// exchangeLogs describes this node's log in the answer to a probe, and notes that of a member.
-func (n *Network) exchangeLogs(hello *musterv1.PeerHello, w *musterv1.PeerWelcome) {
-	if !n.open.Load() || w.Error != "" {
-		return
-	}
-	switch hello.GetPurpose() {
-	case musterv1.PeerHello_PURPOSE_PROBE:
-		w.Log = n.describeLog()
-	case musterv1.PeerHello_PURPOSE_DIGESTS:
-		node := storage.NodeName(hello.GetServerId())
-		if w.Files == musterv1.PeerWelcome_FILES_IN_DOUBT && n.Address(node) != "" {
-			n.greetedWith.Store(node, hello)
-		}
-	}
-}
-
 // describeLog returns nil if the log cannot be read.
 func (n *Network) describeLog() *musterv1.PeerLog {
 	log := &musterv1.PeerLog{}
@@ -86,26 +70,10 @@ func (n *Network) describeLog() *musterv1.PeerLog {
 	return log
 }
 
-// ProbeNode is Probe for a node in doubt. The answer has a log if the server takes part in Raft.
-//
-// Releases up to v1.4.0 name their last term only when they call, which they do every few seconds.
-// They never name their voters, so those of this node stand in.
-func (n *Network) ProbeNode(ctx context.Context, node string) (*musterv1.PeerWelcome, error) {
-	w, err := n.Probe(ctx, node)
-	if err != nil || w.GetFiles() != musterv1.PeerWelcome_FILES_UNSPECIFIED {
-		return w, err
-	}
-	stored, _ := n.greetedWith.Load(node)
-	if hello, hasCalled := stored.(*musterv1.PeerHello); hasCalled && hello.GetServerId() == w.GetServerId() {
-		w.Log = &musterv1.PeerLog{LastIndex: hello.GetLastIndex(), LastTerm: hello.GetLastTerm(), Voters: n.cfg.Voters()}
-	}
-	return w, nil
-}
-
-// ProbeLog is ProbeNode for a certain server, which must report its log. An emptied node is another
+// ProbeLog is Probe for a certain server, which must report its log. An emptied node is another
 // server, and one that waits for its repair has no log.
 func (n *Network) ProbeLog(ctx context.Context, server string) (*musterv1.PeerWelcome, error) {
-	w, err := n.ProbeNode(ctx, storage.NodeName(server))
+	w, err := n.Probe(ctx, storage.NodeName(server))
 	if err != nil {
 		return nil, err
 	}

@@ -88,7 +88,6 @@ type Network struct {
 	open     atomic.Bool // Raft runs
 
 	digestConns sync.Map // *conn by server id, between two calls of Digests
-	greetedWith sync.Map // *musterv1.PeerHello by node name; see ProbeNode
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
