@@ -14,6 +14,7 @@ import (
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/version"
 )
 
 const (
@@ -21,6 +22,8 @@ const (
 	// recentContact is how long ago a healthy node may last have heard from the leader. It exceeds the
 	// heartbeat interval of every --profile.
 	recentContact = 2 * time.Second
+	// missedReports is the number of report intervals after which a host counts as silent.
+	missedReports = 3
 )
 
 func newClusterUpgradeCheck(c *base.Globals) *cobra.Command {
@@ -28,9 +31,9 @@ func newClusterUpgradeCheck(c *base.Globals) *cobra.Command {
 		Use:   "upgrade-check",
 		Short: "Check whether it is safe to stop the next server for an upgrade",
 		Long: `Check whether it is safe to stop the next server for an upgrade. It is safe when all servers
-respond, are healthy and have caught up, and the remaining servers form a majority. The command
-waits up to --timeout for these conditions. If they are still not met, it lists the problems and
-exits with code 1.
+respond, are healthy and have caught up, the remaining servers form a majority, and no server or
+agent is too old to work with this binary. The command waits up to --timeout for these conditions.
+If they are still not met, it lists the problems and exits with code 1.
 
 Run this command with the new binary. It names the next server that still runs a different version,
 and leaves the leader for last.`,
@@ -62,12 +65,14 @@ type upgradeCheck struct {
 	Rules       uint32 `json:"rules"`
 	CommonRules uint32 `json:"commonRules"`
 
-	target string // the version of this binary
-	nodes  []*musterv1.NodeStatus
+	target   string // the version of this binary
+	nodes    []*musterv1.NodeStatus
+	isTooOld bool // the rules are older than version.Oldest
 }
 
-// awaitUpgrade returns the first check without obstacles, or the last one before ctx ends.
-func awaitUpgrade(ctx context.Context, cluster *client.Cluster, version string) (check *upgradeCheck, _ error) {
+// awaitUpgrade returns the first check without obstacles that may pass, or the last one before ctx
+// ends.
+func awaitUpgrade(ctx context.Context, cluster *client.Cluster, target string) (check *upgradeCheck, _ error) {
 	// The nodes must reach the commit index of the first leader that answers. Under load, followers
 	// never have the latest one.
 	var committed uint64
@@ -79,8 +84,12 @@ func awaitUpgrade(ctx context.Context, cluster *client.Cluster, version string) 
 			return check, nil
 		}
 		committed = cmp.Or(committed, servingLeader(status).GetCommitIndex())
-		check = checkUpgrade(status, committed, version)
-		if check.Ready {
+		check = checkUpgrade(status, committed, target)
+		if check.Next != "" {
+			pool, err := cluster.Hosts(ctx, &musterv1.HostsRequest{})
+			check.checkAgents(pool.GetHosts(), err)
+		}
+		if check.Ready || check.isTooOld {
 			return check, nil
 		}
 		select {
@@ -105,8 +114,15 @@ func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target stri
 	state := status.GetState()
 	leader := servingLeader(status)
 	c := &upgradeCheck{
-		Obstacles: []string{}, Rules: state.GetMachineVersion(), CommonRules: leader.GetMachineVersion(),
+		Ready: true, Obstacles: []string{}, Rules: state.GetMachineVersion(), CommonRules: leader.GetMachineVersion(),
 		target: target, nodes: status.GetNodes(),
+	}
+	if c.Rules > 0 && c.Rules < version.Oldest && status.GetLeader() != nil {
+		c.isTooOld = true
+		c.addObstacle("the cluster follows rules of version %d, and a rolling upgrade requires version %d: upgrade the servers "+
+			"and agents to %s and activate its rules first, or stop all servers (runbook: upgrade.md)",
+			c.Rules, version.Oldest, version.OldestRelease)
+		return c
 	}
 	if leader == nil {
 		c.addObstacle("there is no leader")
@@ -133,11 +149,32 @@ func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target stri
 	if voters < 3 {
 		c.addObstacle("with fewer than 3 voters, writes pause while one is down")
 	}
-	c.Ready = len(c.Obstacles) == 0
 	if !c.Ready {
 		c.Next = ""
 	}
 	return c
+}
+
+// checkAgents adds an obstacle if a new leader would refuse an agent, whose host would then expire
+// with its jobs. Hosts do not store their release, but only agents from version.Oldest on follow
+// changes of the settings. A host that has stopped reporting has no session that could show that.
+func (c *upgradeCheck) checkAgents(hosts []*musterv1.HostView, listErr error) {
+	var old []string
+	for _, h := range hosts {
+		isReporting := h.GetReportAgeNs() < missedReports*h.GetTimeouts().GetReportIntervalNs()
+		if h.GetHealth() == musterv1.Health_HEALTH_ALIVE && isReporting && !h.GetFollowsSettings() {
+			old = append(old, h.GetName())
+		}
+	}
+	switch {
+	case listErr != nil:
+		c.addObstacle("cannot check the agents: %v", listErr)
+	case len(old) > 0:
+		c.addObstacle("the agent is reconnecting or older than %s on %s: upgrade and reload it first", version.OldestRelease, listNames(old))
+	}
+	if !c.Ready {
+		c.Next = ""
+	}
 }
 
 // checkCaughtUp adds an obstacle if a node lags behind the leader, or if the cluster has not
@@ -158,6 +195,7 @@ func (c *upgradeCheck) checkCaughtUp(n, leader *musterv1.NodeStatus, committed u
 }
 
 func (c *upgradeCheck) addObstacle(format string, args ...any) {
+	c.Ready = false
 	c.Obstacles = append(c.Obstacles, fmt.Sprintf(format, args...))
 }
 

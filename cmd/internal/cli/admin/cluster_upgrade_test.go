@@ -23,14 +23,17 @@ func TestCheckUpgrade(t *testing.T) {
 		"node n3 has applied 9 of 10":         func(s status) { s.Nodes[2].AppliedIndex = 9 },
 		"a restore is in progress":            func(s status) { s.State.Restoring = true },
 		"fewer than 3 voters":                 func(s status) { s.Nodes[2].Role = musterv1.NodeStatus_NODE_ROLE_NONVOTER },
-		"not registered the rules of node n3": func(s status) { s.Nodes[0].MachineVersion, s.Nodes[1].MachineVersion = 2, 2 },
-		"Version 2 begins with the next leader change": func(s status) {
-			s.Nodes[0].MachineVersion, s.Nodes[1].MachineVersion, s.Nodes[2].MachineVersion = 2, 2, 2
+		"not registered the rules of node n3": func(s status) { s.Nodes[0].MachineVersion, s.Nodes[1].MachineVersion = 8, 8 },
+		"upgrade the servers and agents to v1.6.0": func(s status) {
+			s.State.MachineVersion, s.Leader = 6, &musterv1.LeaderHint{Node: "n1"}
+		},
+		"Version 8 begins with the next leader change": func(s status) {
+			s.Nodes[0].MachineVersion, s.Nodes[1].MachineVersion, s.Nodes[2].MachineVersion = 8, 8, 8
 		},
 	} {
-		s := &musterv1.StatusResponse{State: &musterv1.StateStatus{MachineVersion: 1}}
+		s := &musterv1.StatusResponse{State: &musterv1.StateStatus{MachineVersion: 7}}
 		for i, name := range []string{"n1", "n2", "n3"} {
-			s.Nodes = append(s.Nodes, &musterv1.NodeStatus{Name: name, Version: "old", MachineVersion: 1, AppliedIndex: 10, TermPublished: i == 0})
+			s.Nodes = append(s.Nodes, &musterv1.NodeStatus{Name: name, Version: "old", MachineVersion: 7, AppliedIndex: 10, TermPublished: i == 0})
 		}
 		change(s)
 		check, text := checkUpgrade(s, 10, "new"), &render.Buffer{}
@@ -38,4 +41,22 @@ func TestCheckUpgrade(t *testing.T) {
 		require.Contains(t, fmt.Sprint(text, check.Obstacles), want)
 		require.Equal(t, len(check.Obstacles) == 0, strings.Contains(text.String(), "may stop now"), want)
 	}
+}
+
+func TestCheckAgents_NamesOnlyThoseThatAreTooOld(t *testing.T) {
+	const alive = musterv1.Health_HEALTH_ALIVE
+	timeouts := &musterv1.Timeouts{ReportIntervalNs: 2e9}
+	check := &upgradeCheck{Ready: true, Next: "n2"}
+	hosts := []*musterv1.HostView{
+		{Name: "new", Health: alive, Timeouts: timeouts, FollowsSettings: true},
+		{Name: "silent", Health: alive, Timeouts: timeouts, ReportAgeNs: 7e9},
+		{Name: "lost", Health: musterv1.Health_HEALTH_EXPIRED, Timeouts: timeouts},
+	}
+	check.checkAgents(hosts, nil)
+	require.Equal(t, &upgradeCheck{Ready: true, Next: "n2"}, check)
+
+	check.checkAgents(append(hosts, &musterv1.HostView{Name: "old", Health: alive, Timeouts: timeouts, ReportAgeNs: 1e9}), nil)
+	require.Equal(t, &upgradeCheck{
+		Obstacles: []string{"the agent is reconnecting or older than v1.6.0 on old: upgrade and reload it first"},
+	}, check)
 }
