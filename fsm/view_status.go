@@ -37,6 +37,9 @@ func (s *State) Status() *musterv1.StateStatus {
 	}
 }
 
+// RulesOfNode returns the newest version of the rules that a server has registered, or 0.
+func (s *State) RulesOfNode(serverID string) uint32 { return s.nodes[serverID].GetMachineVersion() }
+
 // heldBackBy returns the nodes that prevent an upgrade of the rules: they support no newer version,
 // but some other node does.
 func (s *State) heldBackBy() []string {
@@ -204,6 +207,9 @@ func (s *State) SilentSince(slot Slot, sinceNs int64) bool {
 	rec := s.recs.at(slot)
 	return rec != nil && rec.isAlive() && hasLease(rec) && s.lastReport.at(slot) <= sinceNs
 }
+
+// LeaseNs returns the length of the lease of the member in a slot for which SilentSince is true.
+func (s *State) LeaseNs(slot Slot) int64 { return s.recs.at(slot).timeouts.GetLeaseNs() }
 
 // Members looks up many ranks of one world and role quickly. It is valid until the State changes.
 type Members struct {

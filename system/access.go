@@ -19,12 +19,10 @@ type Keys interface {
 	Open(world string, v *musterv1.SecretVariable) []byte
 	// OpenEnvironment does the same for the variables of a submitter.
 	OpenEnvironment(e *musterv1.Environment) []byte
-}
-
-// scriptKeys are Keys that also decrypt the script in an environment. Programs may implement Keys,
-// so that cannot get another method.
-type scriptKeys interface {
+	// OpenScript decrypts the script in an environment.
 	OpenScript(e *musterv1.Environment) []byte
+	// OpenSeed decrypts the secret seed that is stored with a script.
+	OpenSeed(e *musterv1.Environment) []byte
 }
 
 // UseKeys sets the keys of this node. Without them, orders are sent as the state has them. Call it
@@ -64,20 +62,13 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 // there is nothing but a script that the program does not use.
 func (l *leadership) openEnvironment(sealed *musterv1.Environment, exec *musterv1.Exec) *musterv1.Environment {
 	opened := &musterv1.Environment{Variables: l.keys.OpenEnvironment(sealed)}
-	keys, opensScripts := l.keys.(scriptKeys)
 	switch {
-	case !opensScripts:
 	case exec.GetScript() != "":
-		opened.Script = keys.OpenScript(sealed)
-	case len(opened.Variables) == 0 && len(keys.OpenScript(sealed)) > 0:
+		opened.Script = l.keys.OpenScript(sealed)
+	case len(opened.Variables) == 0 && len(l.keys.OpenScript(sealed)) > 0:
 		return nil
 	}
 	return opened
-}
-
-// seedKeys are Keys that also decrypt the secret seed which is stored with a script.
-type seedKeys interface {
-	OpenSeed(e *musterv1.Environment) []byte
 }
 
 // attemptKey returns SpawnOrder.AttemptKey, for an order whose environment is still encrypted. It
@@ -88,8 +79,8 @@ type seedKeys interface {
 func (l *leadership) attemptKey(o *musterv1.SpawnOrder) []byte {
 	attempt := fmt.Sprintf("%x-%d-%d-%d", o.ClusterId, o.Generation, o.Created, o.Attempt)
 	var seed []byte
-	if keys, opensSeeds := l.keys.(seedKeys); opensSeeds && o.Environment != nil {
-		seed = keys.OpenSeed(o.Environment)
+	if o.Environment != nil {
+		seed = l.keys.OpenSeed(o.Environment)
 	}
 	if len(seed) == 0 {
 		// Omits Role, Rank, Incarnation.

@@ -38,8 +38,8 @@ func (s *System) OnBuild(f func() error) { s.onBuild = f }
 // Unbuilt returns why this node leads but refuses changes, as an error that wraps ErrUnbuilt. It
 // returns nil if the node accepts changes or does not lead.
 func (s *System) Unbuilt() error {
-	if l := s.published.Load(); l != nil {
-		return l.unbuilt
+	if l := s.published.Load(); l != nil && errors.Is(l.refusal, ErrUnbuilt) {
+		return l.refusal
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func (s *System) prepare(t Term) *leadership {
 		}
 		s.log.Error("cannot build the leadership term, and neither could earlier leaders: serving reads only",
 			"raft_term", t.Number(), "error", err, "retry_in", pause)
-		s.published.Store(&leadership{term: t, epoch: epoch, unbuilt: unbuiltError(err)})
+		s.published.Store(&leadership{term: t, epoch: epoch, refusal: unbuiltError(err)})
 		if !clock.Sleep(t.Context(), pause) {
 			return nil
 		}

@@ -9,6 +9,8 @@
 // If the state needed by a term cannot be built, the node resigns. After three such terms in a row
 // the leader stays, serves reads only and keeps retrying: see ErrUnbuilt.
 //
+// A term under the rules of a release that is too old only registers servers: see old_rules.go.
+//
 // The package only proposes log entries: client requests as received, observations of the leader
 // such as expired deadlines, and plans of the scheduler. The state machine decides their outcome.
 //

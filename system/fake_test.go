@@ -164,6 +164,8 @@ func (s *fakeSessions) SendPost(p *musterv1.Post) musterv1.Delivery {
 
 func (s *fakeSessions) SendNotices(*musterv1.Notices) {}
 
+func (s *fakeSessions) SendSettings() {}
+
 func (s *fakeSessions) SendSignal(*musterv1.RankSignal) {}
 
 func (s *fakeSessions) SendReceipt(*musterv1.Receipt) {}

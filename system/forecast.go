@@ -255,7 +255,7 @@ func (f forecasts) unixMs(startNs int64) int64 {
 func (s *System) Forecasts(ctx context.Context, pageToken string) func(generation uint64, name string) *musterv1.Forecast {
 	ask := sync.OnceValue(func() forecasts {
 		l, err := s.admitted()
-		if err != nil || !l.schedules {
+		if err != nil {
 			return forecasts{}
 		}
 		return l.forecastsOfPage(ctx, pageToken == "")

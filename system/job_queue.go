@@ -57,7 +57,7 @@ const cannotRun = "cannot run on the present hosts: "
 // (fsm.State.UnstartedRoles). The note is empty otherwise, and unless this node leads.
 func (s *System) WhyJobCannotRun(name string, generation uint64) string {
 	l, err := s.admitted()
-	if err != nil || !l.schedules {
+	if err != nil {
 		return ""
 	}
 	var roles []fsm.FutureRole

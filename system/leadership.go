@@ -55,9 +55,8 @@ type leadership struct {
 	epoch    uint64
 	number   uint64 // of the state when the term began
 	failed   uint32 // consecutive terms without an effect, including this one
-	unbuilt  error  // if set, the term only serves reads, and the fields below are not set
+	refusal  error  // if set, the term refuses changes, and the fields below are not set
 
-	schedules bool // the rules leave placement to the planner
 	planner   *planner
 	clock     *clock.Clock
 	timers    *health.Index
@@ -69,7 +68,7 @@ type leadership struct {
 	notifier  *webhook.Notifier
 	absent    *absentees
 	clones    clonedHosts
-	attended  attendance
+	renewal   leaseRenewal
 	leases    *leases.Table
 	returns   returns
 	signals   signals
@@ -101,6 +100,7 @@ func newLeadership(t Term, s *System) *leadership {
 		absent: newAbsentees(), keys: s.keys, lastSeal: s.now(), planner: newPlanner(), log: s.log, wallMs: s.wallMs,
 	}
 	l.lastWork = l.lastSeal
+	l.renewal.applies = s.leftOldRules
 	l.pacer = newPacer()
 	l.forecaster.wanted = make(chan struct{}, 1)
 	l.leases = leases.NewTable()
@@ -118,12 +118,13 @@ func (l *leadership) build() {
 	var startNs int64
 	l.state.Read(func(s *fsm.State) {
 		l.epoch, l.number, startNs = s.Epoch(), s.Number(), s.ClockNs()
-		l.failed, l.schedules = s.BareTermStarts(), s.Schedules()
+		l.failed = s.BareTermStarts()
 		l.pacer.inherit(s)
 		l.returns.begin(s, l.now())
 		l.collector.maxDelay = time.Duration(s.ShortestLeaseNs() / delayShare)
 	})
 	l.rollCall = rollCall{sinceNs: startNs}
+	l.renewal.sinceNs = startNs
 	l.clock = clock.New(startNs, l.now, l.term.OldestInFlight)
 	for from, more := fsm.Slot(0), true; more; from += health.MaxRound {
 		l.state.Read(func(s *fsm.State) { more = l.addTimers(s, from) })
@@ -168,16 +169,13 @@ func (l *leadership) run() {
 	g.Go(func() error { l.routes.Run(ctx); return nil })
 	g.Go(func() error { l.notifier.Run(ctx); return nil })
 	g.Go(func() error { l.pmi.Run(ctx); return nil })
-	if l.schedules {
-		g.Go(func() error { l.schedule(ctx); return nil })
-		g.Go(func() error { l.forecastOnDemand(ctx); return nil })
-		g.Go(func() error { l.followGPUs(ctx); return nil })
-		g.Go(func() error { l.followStalls(ctx); return nil })
-		g.Go(func() error { l.announceHangs(ctx); return nil })
-		g.Go(func() error { l.followSlowRanks(ctx); return nil })
-		g.Go(func() error { l.stopAbandoned(ctx); return nil })
-		g.Go(func() error { l.followLeases(ctx); return nil })
-	}
+	g.Go(func() error { l.schedule(ctx); return nil })
+	g.Go(func() error { l.forecastOnDemand(ctx); return nil })
+	g.Go(func() error { l.followGPUs(ctx); return nil })
+	g.Go(func() error { l.followStalls(ctx); return nil })
+	g.Go(func() error { l.announceHangs(ctx); return nil })
+	g.Go(func() error { l.followSlowRanks(ctx); return nil })
+	g.Go(func() error { l.followLeases(ctx); return nil })
 	_ = g.Wait()
 }
 
@@ -223,6 +221,7 @@ func (l *leadership) observe() int {
 		var again []fsm.Timer
 		expired, again = health.Check(now, due, s)
 		l.timers.Add(again...)
+		expired = l.renewal.withoutRenewed(s, expired, now)
 		restoring = s.Restoring()
 	})
 	if restoring {
@@ -382,7 +381,7 @@ func (l *leadership) applied(e fsm.Effects) {
 		l.sessions.SendVerdict(v)
 	}
 	l.announceEnds(e)
-	if sessions, ok := l.sessions.(settingsSender); ok && e.Pool.Rules {
-		go sessions.SendSettings() // it reads the state, whose lock is held now
+	if e.Pool.Rules {
+		go l.sessions.SendSettings() // it reads the state, whose lock is held now
 	}
 }

@@ -100,11 +100,7 @@ type Sessions interface {
 	Usage(host *musterv1.ProcRef) *musterv1.HostUsage
 	// Attached reports whether a stream speaks for this incarnation.
 	Attached(*musterv1.ProcRef) bool
-}
-
-// settingsSender is an optional part of Sessions, whose released methods are fixed.
-type settingsSender interface {
-	// SendSettings sends Session.Settings to each stream that has other settings. Unlike the methods
-	// of Sessions, it must be called without the state's lock.
+	// SendSettings sends Session.Settings to each stream that has other settings. Unlike the other
+	// methods, it must be called without the state's lock.
 	SendSettings()
 }

@@ -36,7 +36,7 @@ func (s *System) ExplainQueue(ctx context.Context, generation uint64) string {
 // unless this node leads and has the world in its queue.
 func (s *System) ExplainTurn(ctx context.Context, generation uint64) (note, teamLimit string) {
 	l, err := s.admitted()
-	if err != nil || !l.schedules {
+	if err != nil {
 		return "", ""
 	}
 	plan, _ := l.currentPlan(ctx) // an earlier turn is better than none
@@ -60,7 +60,7 @@ func (s *System) ExplainTurn(ctx context.Context, generation uint64) (note, team
 // world must wait. The number stays, so a retry gets the same one, and a watch misses nothing.
 func (s *System) AwaitDecision(ctx context.Context, answer *musterv1.UpsertWorldResponse) *musterv1.UpsertWorldResponse {
 	l, err := s.admitted()
-	if err != nil || !l.schedules {
+	if err != nil {
 		return answer
 	}
 	if answer.GetCondition().GetStatus() == musterv1.Status_STATUS_PENDING {
@@ -173,7 +173,7 @@ func (s *System) CheckTimeLimit(ctx context.Context, caller *musterv1.Caller, q 
 			generation = st.Generation(q.GetWorld())
 		}
 	})
-	if generation == 0 || !l.schedules {
+	if generation == 0 {
 		return nil
 	}
 	// An earlier plan, or one that was cut, may lack the reservation.

@@ -160,9 +160,6 @@ func (l *queueListing) countFolded() (count uint32) {
 // row completes the scheduler's view of the world at an index of the queue.
 func (l *queueListing) row(i int, row *musterv1.QueuedWorld, overview fsm.QueueOverview) *musterv1.QueuedWorld {
 	rec := l.plan.Queue[i].Record()
-	if len(l.q.GetWorlds()) > 0 && rec.Owner == l.rights.Owner() {
-		l.attended.renew(rec.Generation)
-	}
 	if l.q.GetOverview() {
 		row.JobGeneration = rec.Replica.GetGeneration()
 	}

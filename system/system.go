@@ -34,6 +34,8 @@ type System struct {
 
 	participants participants // may be nil
 
+	leftOldRules bool // this node has led under old rules, and served no term since; belongs to the caller of Lead
+
 	changes changes
 	counts  counts
 	uploads atomic.Int64 // state files that are being restored
@@ -107,6 +109,7 @@ func (s *System) Lead(t Term) {
 	if t.Context().Err() != nil {
 		return
 	}
+	s.leftOldRules = false
 	s.published.Store(l)
 	s.onLeading(true)
 	s.log.Info("leading", "raft_term", t.Number(), "epoch", l.epoch, "number", l.number, "timers", l.timers.Len())
@@ -159,14 +162,14 @@ var ended = func() context.Context {
 	return ctx
 }()
 
-// admitted returns the leadership that accepts changes. The error is ErrNotLeading or wraps
-// ErrUnbuilt.
+// admitted returns the leadership that accepts changes. The error is ErrNotLeading or
+// ErrOldRules, or wraps ErrUnbuilt.
 func (s *System) admitted() (*leadership, error) {
 	l := s.published.Load()
 	if l == nil {
 		return nil, ErrNotLeading
 	}
-	return l, l.unbuilt
+	return l, l.refusal
 }
 
 // Propose applies a command and returns its outcome. Errors wrap ErrNotApplied, ErrOutcomeUnknown

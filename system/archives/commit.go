@@ -22,7 +22,6 @@ const (
 // Commit completes an upload that the server source has received. It waits until a majority of the
 // voters has it, and then records it. Only the leader calls it.
 func (s *Service) Commit(ctx context.Context, uploader *musterv1.Caller, a *musterv1.Archive, source string) error {
-	// This also keeps the command out of a log that servers of version 1 apply.
 	var refusal *musterv1.Refusal
 	if s.cfg.Read(func(st *fsm.State) { refusal = st.AdmitArchive(uploader, a) }); refusal != nil {
 		return system.Refused{Refusal: refusal}

@@ -152,8 +152,7 @@ func (s *Service) series(
 ) (*musterv1.Series, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	// LastLines keeps the excerpt of an older agent empty.
-	q := &musterv1.OutputQuery{Run: run, Series: axis, LastLines: new(uint32(0))}
+	q := &musterv1.OutputQuery{Run: run, Series: axis}
 	m, err := s.query(ctx, q)
 	if err != nil {
 		return nil, err

@@ -1,7 +1,7 @@
 package rpcstatus
 
 // PurposeKey is metadata that says why a client makes a call. Servers ignore a value that they do
-// not know, and older servers ignore all.
+// not know.
 const PurposeKey = "muster-purpose"
 
 const (

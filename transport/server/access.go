@@ -56,10 +56,10 @@ func (v *accessService) WhoAmI(ctx context.Context, q *musterv1.WhoAmIRequest) (
 	v.s.local(func(st *fsm.State) {
 		r.MayVouch, r.Fingerprint = st.MayVouch(rights), st.Security().GetFingerprint()
 		r.AskAgainNs = int64(max(minAskAgain, time.Duration(st.HostCount())*askAgainPerHost))
-		if r.MayCreateWorlds && st.SendsMail() {
-			r.MailDomains = v.s.cfg.MailDomains
-		}
 	})
+	if r.MayCreateWorlds {
+		r.MailDomains = v.s.cfg.MailDomains
+	}
 	return r, rpcstatus.Error(refusal)
 }
 

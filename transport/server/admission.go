@@ -123,8 +123,7 @@ func (s *Server) describeCall(ctx context.Context, req any, method string) admit
 }
 
 // readsOneJob selects reads that must not wait behind their own user's listings: a client makes
-// one before its first write, a waiting srun must keep asking for its place, and the scancel of an
-// older release names no purpose.
+// one before its first write, and a waiting srun must keep asking for its place.
 func readsOneJob(req any) bool {
 	switch q := req.(type) {
 	case *musterv1.ViewRequest:

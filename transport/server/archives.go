@@ -45,17 +45,14 @@ type archiveService struct {
 
 func (v *archiveService) FindArchive(ctx context.Context, q *musterv1.FindArchiveRequest) (*musterv1.FindArchiveResponse, error) {
 	var a *musterv1.Archive
-	var rules uint32
 	resp := &musterv1.FindArchiveResponse{}
 	_, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
-		a, resp.MaxUnpackedBytes, rules = st.UploadedBy(r, q.GetHash()), st.UploadLimit(), st.MachineVersion()
+		a, resp.MaxUnpackedBytes = st.UploadedBy(r, q.GetHash()), st.UploadLimit()
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case rules < fsm.StoresUploads:
-		return nil, rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED, "uploads require rules of version 2; see 'muster cluster upgrade-check'")
-	case a != nil:
+	}
+	if a != nil {
 		if resp.Stored, err = v.s.cfg.Archives.Renew(ctx, callerOf(ctx), a); err != nil {
 			return nil, statusOf(err)
 		}

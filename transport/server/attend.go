@@ -24,12 +24,9 @@ func (v *jobService) Attend(q *musterv1.AttendRequest, stream grpc.ServerStreami
 	ctx, end := context.WithCancelCause(stream.Context())
 	defer end(nil)
 	term := s.cfg.System.TermContext()
-	owner, hasLeases, err := s.readLeaseOwner(ctx, q)
+	owner, err := s.readLeaseOwner(ctx, q)
 	if err != nil {
 		return s.execError(err)
-	}
-	if !hasLeases {
-		return rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED, "a lease requires rules of version 6; see 'muster cluster upgrade-check'")
 	}
 	defer s.untilTermEnds(term, func() { end(errNotLeading) })()
 	leave, err := s.cfg.System.Attend(owner, q)
@@ -48,17 +45,17 @@ func (v *jobService) Attend(q *musterv1.AttendRequest, stream grpc.ServerStreami
 
 // readLeaseOwner authorizes a call of Attend in its turn. A call that ends a lease returns at once,
 // so a script could flood the leader with those.
-func (s *Server) readLeaseOwner(ctx context.Context, q *musterv1.AttendRequest) (owner string, hasLeases bool, _ error) {
+func (s *Server) readLeaseOwner(ctx context.Context, q *musterv1.AttendRequest) (owner string, _ error) {
 	turn := admit.Request{
 		Key: s.flowOf(callerOf(ctx), "Attend"), Connection: connOf(ctx).Conn, Overhead: writeOverhead, Seatless: true, OfStream: true,
 	}
 	call, err := s.queue.Enter(ctx, turn)
 	if err != nil {
-		return "", false, context.Cause(ctx)
+		return "", context.Cause(ctx)
 	}
 	defer call.End(false)
-	_, err = s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { owner, hasLeases = r.Owner(), st.HasLeases() })
-	return owner, hasLeases, err
+	_, err = s.read(ctx, q, func(_ *fsm.State, r fsm.Rights) { owner = r.Owner() })
+	return owner, err
 }
 
 // hasLostCaller reports whether a command has a lease that has ended.

@@ -156,7 +156,7 @@ func (v *clusterService) ReleaseAlarm(ctx context.Context, q *musterv1.ReleaseAl
 // the rules depend on the registered versions, so the leader queries the node and only stores a
 // report that the node confirms.
 func (v *clusterService) RegisterNode(ctx context.Context, q *musterv1.RegisterNodeRequest) (*musterv1.RegisterNodeResponse, error) {
-	if _, _, leads := v.s.cfg.System.Leading(); !leads {
+	if _, _, leads := v.s.cfg.System.Serving(); !leads {
 		return nil, errNotLeading
 	}
 	n := q.GetNode()
@@ -183,8 +183,7 @@ func (v *clusterService) RegisterNode(ctx context.Context, q *musterv1.RegisterN
 		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s reports different values: "+
 			"only the node itself can register", n.GetName())
 	}
-	command := &musterv1.Command{Body: &musterv1.Command_NodeStart{NodeStart: &musterv1.NodeStart{Node: confirmed}}}
-	out, err := v.s.cfg.System.Propose(ctx, command)
+	out, err := v.s.cfg.System.Register(ctx, confirmed)
 	return result(out, err, func(*musterv1.Outcome) *musterv1.RegisterNodeResponse { return &musterv1.RegisterNodeResponse{} })
 }
 

@@ -6,6 +6,8 @@
 // applied. Each answer loses what the caller may not read of private jobs (private.go), and
 // advises a batch job in the terms of sbatch (advice.go).
 //
+// Callers and rules that are too old get only the methods that an upgrade needs (version.go).
+//
 // Calls of users wait for their turn in one fair queue (admission.go).
 //
 // A follower forwards calls that need the leader, one hop at most (forward.go); a session gets a

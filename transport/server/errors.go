@@ -23,7 +23,7 @@ func statusOf(err error) error {
 	switch {
 	case errors.Is(err, system.ErrNotLeading):
 		return errNotLeading
-	case errors.Is(err, system.ErrUnbuilt):
+	case errors.Is(err, system.ErrUnbuilt), errors.Is(err, system.ErrOldRules):
 		return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "%v", err)
 	case errors.Is(err, fsm.ErrStateFile):
 		return rpcstatus.New(musterv1.Reason_REASON_BAD_STATE_FILE, "%v; nothing was changed", err)

@@ -94,12 +94,7 @@ func countBegun(tickets []*musterv1.ExecTicket) (n int) {
 
 // open makes this call the one of its commands, until leave gets the reason of its end.
 func (e *execCall) open(ctx context.Context, generation uint64) (leave func(*error)) {
-	var lease []byte
-	e.s.local(func(st *fsm.State) {
-		if st.HasLeases() {
-			lease = e.first.GetStart().GetLease()
-		}
-	})
+	lease := e.first.GetStart().GetLease()
 	call := execs.NewResumable(execs.ResumableConfig{
 		Config: e.config(ctx, generation), Links: &e.s.links, Owner: callerOf(ctx), Generation: generation, End: e.end,
 		Host: func(name string) (host *musterv1.ProcRef) {

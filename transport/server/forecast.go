@@ -12,7 +12,7 @@ import (
 // has a job that waits.
 
 func (v *jobService) ForecastJob(ctx context.Context, q *musterv1.ForecastJobRequest) (*musterv1.ForecastJobResponse, error) {
-	if _, err := v.s.readScheduled(ctx, q, func(*fsm.State, fsm.Rights) {}); err != nil {
+	if _, err := v.s.read(ctx, q, func(*fsm.State, fsm.Rights) {}); err != nil {
 		return nil, err
 	}
 	resp, err := v.s.cfg.System.ForecastJob(ctx, callerOf(ctx), q)

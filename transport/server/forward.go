@@ -86,13 +86,9 @@ func (s *Server) forward(ctx context.Context, req any, info *grpc.UnaryServerInf
 // forwarded returns the context for a call to another node on behalf of the present caller.
 func (s *Server) forwarded(ctx context.Context) context.Context {
 	caller, _ := proto.Marshal(callerOf(ctx)) // its texts are UTF-8
-	for _, v := range metadata.ValueFromIncomingContext(ctx, version.Key) {
-		if n, err := strconv.ParseUint(v, 10, 32); err == nil {
-			ctx = metadata.AppendToOutgoingContext(ctx, version.Key, strconv.FormatUint(n, 10))
-			break
-		}
-	}
-	return metadata.AppendToOutgoingContext(ctx, forwardedKey, s.cfg.Node.Name(), callerKey, string(caller))
+	callerVersion := version.OfCaller(metadata.ValueFromIncomingContext(ctx, version.Key))
+	return metadata.AppendToOutgoingContext(ctx,
+		forwardedKey, s.cfg.Node.Name(), callerKey, string(caller), version.Key, strconv.Itoa(int(callerVersion)))
 }
 
 // queryPeers calls all other nodes at once, and returns the answers that arrive in time, by name.

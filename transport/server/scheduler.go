@@ -5,28 +5,10 @@ import (
 	"context"
 	"strconv"
 
-	"google.golang.org/protobuf/proto"
-
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/form"
-	"muster/transport/rpcstatus"
 )
-
-// readScheduled is read for what only exists under rules of version 2.
-func (s *Server) readScheduled(ctx context.Context, q proto.Message, f func(*fsm.State, fsm.Rights)) (*musterv1.Staleness, error) {
-	schedules := false
-	staleness, err := s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
-		if schedules = st.Schedules(); schedules {
-			f(st, r)
-		}
-	})
-	if err == nil && !schedules {
-		err = rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED,
-			"the queue, usage and teams require rules of version 2, and the cluster follows older ones; see 'muster cluster upgrade-check'")
-	}
-	return staleness, err
-}
 
 func (v *systemService) Queue(ctx context.Context, q *musterv1.QueueRequest) (*musterv1.QueueResponse, error) {
 	from, err := strconv.ParseUint(cmp.Or(q.GetPageToken(), "0"), 10, 31)
@@ -34,7 +16,7 @@ func (v *systemService) Queue(ctx context.Context, q *musterv1.QueueRequest) (*m
 		return nil, form.Invalid("page_token", "%.80q: use the next_page_token from the previous page", q.GetPageToken())
 	}
 	var rights fsm.Rights
-	if _, err := v.s.readScheduled(ctx, q, func(_ *fsm.State, r fsm.Rights) { rights = r }); err != nil {
+	if _, err := v.s.read(ctx, q, func(_ *fsm.State, r fsm.Rights) { rights = r }); err != nil {
 		return nil, err
 	}
 	resp, err := v.s.cfg.System.Queue(ctx, rights, q, int(from))
@@ -46,7 +28,7 @@ func (v *systemService) Queue(ctx context.Context, q *musterv1.QueueRequest) (*m
 
 func (v *systemService) Usage(ctx context.Context, q *musterv1.UsageRequest) (*musterv1.UsageResponse, error) {
 	var report *fsm.UsageReport
-	staleness, err := v.s.readScheduled(ctx, q, func(st *fsm.State, r fsm.Rights) { report = st.Usage(r, q) })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { report = st.Usage(r, q) })
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +39,7 @@ func (v *systemService) Usage(ctx context.Context, q *musterv1.UsageRequest) (*m
 
 func (v *systemService) Teams(ctx context.Context, q *musterv1.TeamsRequest) (*musterv1.TeamsResponse, error) {
 	resp := &musterv1.TeamsResponse{}
-	staleness, err := v.s.readScheduled(ctx, q, func(st *fsm.State, r fsm.Rights) { resp.Teams, resp.Number = st.Teams(r), st.Number() })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { resp.Teams, resp.Number = st.Teams(r), st.Number() })
 	if err != nil {
 		return nil, err
 	}

@@ -94,6 +94,8 @@ type Node interface {
 	Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm)
 	// Problem is that of Status, and cheap enough for each retry of each host.
 	Problem() string
+	// WhyRulesAreOld says what keeps a cluster below version.Oldest, and what to do about it.
+	WhyRulesAreOld() string
 	// Staleness returns the greatest age of the state that this node has applied.
 	Staleness() *musterv1.Staleness
 	// Disk describes problems of this node's disk in sentences; none as a rule.
@@ -122,6 +124,8 @@ type Sessions interface {
 	Usage(host *musterv1.ProcRef) *musterv1.HostUsage
 	// Execs returns the commands of the session of a host; nil if it has none.
 	Execs(host *musterv1.ProcRef) *execs.Session
+	// FollowsSettings reports whether a change of MemberSettings reaches a member now.
+	FollowsSettings(member *musterv1.ProcRef) bool
 }
 
 // Config of a Server. All fields are required.
@@ -176,7 +180,8 @@ type Server struct {
 	queries          leaderQueries
 	alarms, rotation AlarmClock
 	watchers         atomic.Int64
-	uses             sync.Map // the last use of each identity, by name
+	hasServedRules   atomic.Bool // the rules have reached version.Oldest
+	uses             sync.Map    // the last use of each identity, by name
 
 	freezing sync.Mutex // held while the state is frozen for a file
 
@@ -210,7 +215,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	g := grpc.NewServer(
 		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.admitUnary, s.hideSecrets, s.forward, s.authorizeUnary,
 			s.checkVersion, s.adviseBatchJobs, s.concealPrivate),
-		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream, s.authorizeStream),
+		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream, s.authorizeStream, s.checkStreamVersion),
 		grpc.InTapHandle(s.tap),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxHeaderListSize(maxHeaders),

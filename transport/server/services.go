@@ -230,7 +230,6 @@ type memberService struct {
 }
 
 func (v *memberService) Join(ctx context.Context, q *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
-	v.s.dropEarlyFeatures(q)
 	out, err := v.s.cfg.System.Join(ctx, q, callerOf(ctx))
 	return result(out, err, (*musterv1.Outcome).GetJoin)
 }

@@ -56,17 +56,11 @@ func (s *Server) usageBeside(rank *musterv1.ProcRef) *musterv1.HostUsage_World {
 	return nil
 }
 
-// settingsFollowers is an optional part of Sessions, whose released methods are fixed.
-type settingsFollowers interface {
-	FollowsSettings(member *musterv1.ProcRef) bool
-}
-
 // addMissingFeatures adds to hosts why they enforce no limits, why they run no images, whether they
 // follow changes of the settings, and how much memory their ranks use.
 func (s *Server) addMissingFeatures(hosts []*musterv1.HostView) {
-	followers, isKnown := s.cfg.Sessions.(settingsFollowers)
 	for _, h := range hosts {
-		h.FollowsSettings = isKnown && followers.FollowsSettings(h.Proc)
+		h.FollowsSettings = s.cfg.Sessions.FollowsSettings(h.Proc)
 		usage := s.cfg.Sessions.Usage(h.Proc)
 		h.NoLimits, h.NoImages = usage.GetNoLimits(), usage.GetNoImages()
 		for _, world := range usage.GetWorlds() {

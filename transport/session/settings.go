@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
 
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
@@ -16,14 +15,11 @@ import (
 // A member learns MemberSettings from each welcome, and from a message whenever they change. A
 // stream reads and queues them under one lock, so the last message always has the latest settings.
 
-// clientFollowsSettings reports whether the client of a stream is new enough to know
-// MemberSettings. Older SDKs keep the settings from their join.
+// clientFollowsSettings reports whether the client of a stream has declared that it knows
+// MemberSettings. Any other client keeps the settings from its join.
 func clientFollowsSettings(ctx context.Context) bool {
 	needed, _ := version.Needed(&musterv1.Welcome{Settings: &musterv1.MemberSettings{}})
-	return slices.ContainsFunc(metadata.ValueFromIncomingContext(ctx, version.Key), func(text string) bool {
-		known, err := strconv.ParseUint(text, 10, 32)
-		return err == nil && known >= uint64(needed)
-	})
+	return version.OfCaller(metadata.ValueFromIncomingContext(ctx, version.Key)) >= needed
 }
 
 // FollowsSettings reports whether a change of MemberSettings reaches a member now.
@@ -56,7 +52,7 @@ func (s *stream) sendChangedSettings() {
 	s.settingsMu.Lock()
 	defer s.settingsMu.Unlock()
 	isWelcomed := s.settings != nil
-	if !isWelcomed || !s.followsSettings { // an older SDK would take the message for a heartbeat
+	if !isWelcomed || !s.followsSettings { // Such a client would take the message for a heartbeat.
 		return
 	}
 	if present := s.session.Settings(); !proto.Equal(present, s.settings) {

@@ -8,6 +8,8 @@
 package version
 
 import (
+	"strconv"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
@@ -20,11 +22,24 @@ const (
 	Oldest = 7
 	// OldestRelease is the first release that has version Oldest.
 	OldestRelease = "v1.6.0"
-	// Key is the metadata in which a client sends Current. Clients without it have version 1.
+	// Key is the metadata in which a client sends Current.
 	Key = "muster-version"
+	// Default is the version of a client without that metadata, such as curl. Servers accept it, but
+	// send it no message that needs a newer version.
+	Default = 1
 
 	numbersPerVersion = 100
 )
+
+// OfCaller returns the version that the values of the metadata Key declare.
+func OfCaller(values []string) uint32 {
+	for _, text := range values {
+		if declared, err := strconv.ParseUint(text, 10, 32); err == nil {
+			return max(uint32(declared), Default)
+		}
+	}
+	return Default
+}
 
 // Needed returns the oldest version of the rules that understands all of a request. If that is
 // above 1, field is the path of a field that needs it, for example "spec.needs".

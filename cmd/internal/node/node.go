@@ -32,6 +32,7 @@ import (
 	"muster/transport/server"
 	"muster/transport/session"
 	"muster/transport/tlsconf"
+	"muster/transport/version"
 )
 
 // A Profile is a distance between the nodes, with the Timeout that suits it.
@@ -287,6 +288,10 @@ func (n *Node) lead(ctx context.Context) {
 			n.mu.Lock()
 			n.leading = t
 			n.mu.Unlock()
+			if n.rules() < version.Oldest {
+				n.leaveOldRules(term{t, n.metrics.Refused, n.declines})
+				continue
+			}
 			n.output.BeginTerm()
 			n.wait.Go(func() { n.output.CatchUp(t.Context(), n.server) }) // fetches output of ranks that this node has missed
 			n.system.Lead(term{t, n.metrics.Refused, n.declines})

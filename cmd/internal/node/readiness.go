@@ -47,7 +47,7 @@ func (n *Node) register(ctx context.Context, leader *musterv1.LeaderHint, server
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if leader.Node == n.cfg.Name {
-		out, err := n.system.Propose(ctx, &musterv1.Command{Body: &musterv1.Command_NodeStart{NodeStart: &musterv1.NodeStart{Node: rec}}})
+		out, err := n.system.Register(ctx, rec)
 		if err == nil && out.GetRefusal() != nil {
 			err = fmt.Errorf("refused: %s", out.GetRefusal().GetMessage())
 		}

@@ -18,6 +18,7 @@ import (
 	"muster/system"
 	"muster/transport/server"
 	"muster/transport/tlsconf"
+	"muster/transport/version"
 )
 
 // Leader returns the leader that this node knows, or nil.
@@ -86,8 +87,8 @@ func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*mu
 	state.HeldBackBy = slices.DeleteFunc(state.HeldBackBy, func(name string) bool {
 		return !slices.ContainsFunc(r.Servers, func(s raftnode.Server) bool { return s.Name == name })
 	})
-	if state.Settings != nil {
-		s.FlagsDiffer = differences(n.cfg.Settings, state.Settings, state.MachineVersion, n.cfg.UnsetSettings...)
+	if state.MachineVersion >= version.Oldest { // Older rules lack some settings.
+		s.FlagsDiffer = differences(n.cfg.Settings, state.Settings, n.cfg.UnsetSettings...)
 	}
 	return s, state, n.alarmClock.Date(n.alarms(s, state)) // Date adds the time at which each alarm began.
 }
@@ -143,10 +144,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 	}
 	add("notify", "", n.notifyAlarms()...)
 	add("notify", "", n.mail.Alarms()...)
-	if old := state.HeldBackBy; len(old) > 0 {
-		add("upgrade", "", fmt.Sprintf("the rules stay at version %d until %s run a newer binary and the leader changes after that",
-			state.MachineVersion, strings.Join(old, ", ")))
-	}
+	add("upgrade", "", n.upgradeAlarms(s, state)...)
 	if state.Phase != musterv1.Phase_PHASE_RUNNING && state.Phase != musterv1.Phase_PHASE_UNSPECIFIED {
 		add("phase", "", "the system is "+fsm.PhaseName(state.Phase)+": nothing may join or be created")
 	}
@@ -174,20 +172,15 @@ func role(r raftnode.Status) musterv1.NodeStatus_NodeRole {
 
 // differences lists the flags of a node that differ from the settings of the cluster. It omits
 // URLs, which may be secret, and the flags that are unset.
-func differences(flags, state *musterv1.Settings, rulesVersion uint32, unset ...string) []string {
-	// Ignore the settings that are newer than the cluster, which could not take them from its flags.
-	// BoundsHolding and LeaderSchedules are the versions of the rules that introduced them. Also
-	// ignore a max-grace flag at its default, ServerMaxGrace.
+func differences(flags, state *musterv1.Settings, unset ...string) []string {
+	// A cluster that is older than unrequested-devices or max-grace could not take them from its
+	// flags. So ignore the first if the cluster has none, and the second at its default.
 	flags = proto.CloneOf(flags)
 	if state.UnrequestedDevices == "" {
 		flags.UnrequestedDevices = ""
 	}
-	if flags.GetMaxGraceNs() == fsm.ServerMaxGrace || rulesVersion < fsm.BoundsHolding {
+	if flags.GetMaxGraceNs() == fsm.ServerMaxGrace {
 		flags.MaxGraceNs = state.MaxGraceNs
-	}
-	if rulesVersion < fsm.LeaderSchedules {
-		flags.Topology, flags.MinRunNs, flags.PreemptWaitNs = state.Topology, state.MinRunNs, state.PreemptWaitNs
-		flags.UploadLimitBytes, flags.UploadSpaceBytes = 0, 0
 	}
 	var out []string
 	inForce := fsm.ListSettings(state)

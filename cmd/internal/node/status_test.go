@@ -12,11 +12,10 @@ func TestDifferences_OmitSettingsThatAClusterPredates(t *testing.T) {
 	t.Parallel()
 	flags, state := fsm.DefaultSettings(), fsm.DefaultSettings()
 	state.UnrequestedDevices = ""
-	require.Empty(t, differences(flags, state, 2))
-	state.MinRunNs, state.PreemptWaitNs = 0, 0
-	require.Empty(t, differences(flags, state, 1))
+	require.Empty(t, differences(flags, state))
 
+	state.MinRunNs, state.PreemptWaitNs = 0, 0
 	state.UnrequestedDevices = fsm.DevicesAll
 	require.Equal(t, []string{"unrequested-devices=slot, not all", "min-run=10m0s, not 0s", "preempt-wait=5m0s, not 0s"},
-		differences(flags, state, 2))
+		differences(flags, state))
 }

@@ -79,7 +79,7 @@ func beginRun(snapshot *Snapshot, runTimes runTimes, budget work, pace func() er
 	}
 	r.stays.hasBegun = true
 	r.spent = 0
-	if !s.Schedules() || submitted.GetRefusal() != nil {
+	if submitted.GetRefusal() != nil {
 		return r, nil
 	}
 	for generation, job := range rehearsal.Waiting() {

@@ -15,8 +15,7 @@ import (
 
 // A mail has one message for each recipient, and each message takes two steps: send hands it to the
 // relay, and record writes that to the log. The sender remembers the first step, so a failure of
-// the second repeats no message. Rules before version 7 record only whole mails, so there the
-// sender's memory alone says which recipients are served.
+// the second repeats no message.
 
 // maxUnanswered limits the tries of a message that may have arrived each time.
 const maxUnanswered = 3
@@ -54,9 +53,9 @@ func recipientsOf(mail *fsm.DueMail, domains []string) (recipients []recipient) 
 
 // progress is what the sender knows about a mail beyond the state.
 type progress struct {
-	// sent and finished have the bits of the recipients that are past the first and the second step.
-	sent, finished uint32
-	unanswered     map[string]int // tries, by address
+	// sent has the bits of the recipients that are past the first step.
+	sent       uint32
+	unanswered map[string]int // tries, by address
 	// refusal is why a recipient was given up, until the log has it.
 	refusal error
 }
@@ -69,11 +68,7 @@ func (s *Sender) nextItem(due *fsm.DueMail, address string) (*musterv1.Outbox_It
 	}
 	for _, to := range recipientsOf(due, s.cfg.Domains) {
 		for _, item := range due.Items {
-			served := item.Served
-			if p := s.progress[item.Number]; p != nil {
-				served |= p.finished
-			}
-			if to.address == address && to.bits&^served != 0 {
+			if to.address == address && to.bits&^item.Served != 0 {
 				return item, to
 			}
 		}
@@ -121,10 +116,6 @@ func (s *Sender) record(ctx context.Context, to recipient, f *facts) error {
 	p := s.progress[f.item.Number]
 	served := f.item.Served | p.sent
 	isComplete := served == 1<<max(1, len(f.To))-1
-	if !isComplete && !f.TracksRecipients {
-		p.finished |= to.bits
-		return nil
-	}
 	done := &musterv1.Notified{Mail: true, Generation: f.Job.Generation, Position: f.item.Number}
 	if !isComplete {
 		done.Served = served

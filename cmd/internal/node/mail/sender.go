@@ -139,9 +139,6 @@ func (s *Sender) Alarms() []string {
 // run sends mail until ctx ends.
 func (s *Sender) run(ctx context.Context) {
 	s.queues = map[route]*queue{} // after a restore, the generations may mean other jobs
-	for _, p := range s.progress {
-		p.finished = 0 // another leader may have served the remaining recipients
-	}
 	var unmailed []uint64
 	s.source.Read(func(st *fsm.State) { unmailed = st.Unmailed() })
 	s.Add(unmailed)

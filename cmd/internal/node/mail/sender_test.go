@@ -174,34 +174,6 @@ func TestSender_SlowDeferralsDelayOtherJobsByOneTry(t *testing.T) {
 	})
 }
 
-func poolOfVersion6() *fsmtest.Pool {
-	p := fsmtest.NewPool(nil)
-	p.Machine = fsmtest.NewMachine()
-	for _, fingerprints := range [][]string{nil, {"secret"}} {
-		start := fsmtest.TermStart(nil)
-		start.MachineVersion, start.Fingerprints = 6, fingerprints
-		p.StartTerm(start)
-	}
-	return p
-}
-
-func TestSender_RemembersRecipientsUnderOlderRules(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		o := newOffice(t)
-		o.locked(func() { o.answers["full"] = errDeferred })
-		o.SetLeading(false)
-		o.pool = poolOfVersion6()
-		require.EqualValues(t, 6, o.pool.State.MachineVersion())
-		o.SetLeading(true)
-		o.endJob("ann", "full", "a")
-		o.SetLeading(true)
-		require.Equal(t, "a", o.after(time.Hour))
-		o.locked(func() { clear(o.answers) })
-		require.Equal(t, "a full", o.after(time.Hour))
-		require.Empty(t, o.pool.State.Unmailed())
-	})
-}
-
 func TestSender_RepeatsNoMessageIfTheLogFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOffice(t)

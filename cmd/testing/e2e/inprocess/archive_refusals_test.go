@@ -140,17 +140,6 @@ func TestArchive_Shares(t *testing.T) {
 	})
 }
 
-func TestArchive_NeedsRulesOfVersion2(t *testing.T) {
-	OneNode(t, func(cfg *node.Config) { cfg.Rules = 1 }, func(t *testing.T, c *Cluster) {
-		c.Leader()
-		cl, f := c.Client(), freeze(t, "train.py", 1000)
-		_, err := cl.Cluster().FindArchive(Soon(t), &musterv1.FindArchiveRequest{})
-		require.ErrorContains(t, err, "rules of version 2")
-		require.ErrorContains(t, f.upload(t, cl), "rules of version 2")
-		requireNoCopies(t, c)
-	})
-}
-
 // reachUpload is the attack on the archive of a user of team red, whose world runs on host b.
 func reachUpload(s *scene) func() {
 	const user = musterv1.Grant_ROLE_USER

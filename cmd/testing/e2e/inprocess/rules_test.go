@@ -1,78 +1,112 @@
 package inprocess
 
 import (
+	"fmt"
+	"io"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/node"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/proto/muster/v1/musterv1grpc"
+	"muster/transport/version"
 )
 
-// TestRules_MoveToTheScheduler: under rules of version 1 the state places worlds, and the
-// scheduler's calls are refused. Worlds that run, restart and wait go on when the rules move.
-func TestRules_MoveToTheScheduler(t *testing.T) {
-	log := &tap{}
-	log.version1.Store(true)
-	Bubble(t, func(cfg *node.Config) {
-		log.configure(cfg)
-		cfg.Settings = fsm.DefaultSettings()
-		cfg.Settings.UnrequestedDevices, cfg.Settings.MinRunNs, cfg.Settings.PreemptWaitNs = "", 0, 0
-	}, func(t *testing.T, c *Cluster) {
-		cl, h := c.Client(), JoinGPUHost(t, c, "a")
-		CreateGang(t, cl, "runs", 2, 2, nil)
-		CreateGang(t, cl, "restarts", 2, 2, func(u *musterv1.UpsertWorldRequest) {
-			u.Spec.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL, MaxRestarts: 1}
-			u.Spec.Restart.PauseNs, u.Spec.Restart.MaxPauseNs = 10e9, 10e9
-		})
-		CreateGang(t, cl, "first", 2, 2, nil)
-		second, err := cl.Cluster().UpsertWorld(Soon(t), program("second"))
-		require.NoError(t, err)
-		require.Equal(t, Pending, second.Condition.Status)
-		require.Contains(t, second.Note, "waits for 1 of 1 hosts")
-		require.NotContains(t, whyWaiting(t, cl, "second"), "in the queue")
-		c.AwaitStatus("restarts", Live)
-		c.RequireConverged()
+// withOldRules runs a test on three nodes that declare the version of the rules in the map. All
+// begin with the version before version.Oldest.
+func withOldRules(t *testing.T, test func(t *testing.T, c *Cluster, declared map[string]uint32)) {
+	declared := map[string]uint32{"n1": version.Oldest - 1, "n2": version.Oldest - 1, "n3": version.Oldest - 1}
+	Bubble(t, func(cfg *node.Config) { cfg.Rules = declared[cfg.Name] }, func(t *testing.T, c *Cluster) {
+		time.Sleep(5 * time.Second) // They elect a leader and register.
+		test(t, c, declared)
+	})
+}
 
-		changes := []proto.Message{job("new", 1), &musterv1.SetTeamRequest{Team: "red"}, &musterv1.SetTimeLimitRequest{World: "runs"}}
+func stateOf(m *Member) *musterv1.StateStatus {
+	_, state, _ := m.Node.Status()
+	return state
+}
+
+// sessionError returns the error with which a node ends a session before its hello.
+func sessionError(t *testing.T, c *Cluster, m *Member, pairs ...string) error {
+	stream, err := musterv1grpc.NewMemberServiceClient(c.Conn(m)).Session(metadata.AppendToOutgoingContext(Soon(t), pairs...))
+	require.NoError(t, err)
+	_, err = stream.Recv()
+	return err
+}
+
+func TestOldRules_ServeOnlyWhatAnUpgradeNeeds(t *testing.T) {
+	withOldRules(t, func(t *testing.T, c *Cluster, _ map[string]uint32) {
+		refused := []proto.Message{job("new", 1), hostJoin("a"), &musterv1.ViewRequest{}, &musterv1.ViewRequest{Stale: true}}
 		for _, m := range c.Members {
-			for _, q := range append(changes, readPool...) {
-				err := call(t, c.Conn(m), q)
-				require.Equal(t, musterv1.Reason_REASON_UNSUPPORTED, Reason(err), "%T: %v", q, err)
+			errs := []error{sessionError(t, c, m)}
+			for _, q := range append(refused, readPool...) {
+				errs = append(errs, call(t, c.Conn(m), q))
+			}
+			for _, err := range errs {
+				require.Equal(t, musterv1.Reason_REASON_NOT_SERVING, Reason(err), err)
+				require.ErrorContains(t, err, "upgrade and start n1, n2, n3")
+			}
+			require.NoError(t, call(t, c.Conn(m), &musterv1.StatusRequest{}))
+		}
+		require.NoError(t, call(t, c.Conn(c.Members[0]), &musterv1.TransferLeaderRequest{}))
+		_, err := c.Client().Cluster().SaveState(Soon(t), io.Discard, false)
+		require.NoError(t, err)
+		time.Sleep(time.Minute)
+		require.Zero(t, stateOf(c.Members[0]).ClockNs)
+	})
+}
+
+func TestOldRules_MoveWhenTheLastVoterHasRegistered(t *testing.T) {
+	for _, last := range []uint32{version.Oldest, fsm.MachineVersion} {
+		t.Run(fmt.Sprint("its version is ", last), func(t *testing.T) {
+			withOldRules(t, func(t *testing.T, c *Cluster, declared map[string]uint32) {
+				upgrade := func(m *Member, rules uint32) {
+					c.Kill(m)
+					declared[m.Name] = rules
+					c.Start(m)
+					time.Sleep(5 * time.Second)
+				}
+				upgrade(c.Members[0], fsm.MachineVersion)
+				upgrade(c.Members[1], fsm.MachineVersion)
+				require.ErrorContains(t, call(t, c.Conn(c.Members[0]), job("w", 1)), "upgrade and start n3, or remove")
+
+				upgrade(c.Members[2], last)
+				require.Equal(t, last, stateOf(c.Leader()).MachineVersion)
+				JoinGPUHost(t, c, "a")
+				submit(t, c.Client(), "w", 1)
+				c.AwaitStatus("w", Live)
+				c.RequireConverged()
+			})
+		})
+	}
+}
+
+func TestOldCallers_AreToldWhatToUpgrade(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		c.Leader()
+		c.RequireConverged()
+		old := []string{version.Key, strconv.Itoa(version.Oldest - 1)}
+		for _, m := range c.Members {
+			for reason, errs := range map[musterv1.Reason][]error{
+				musterv1.Reason_REASON_UNSUPPORTED: {call(t, c.Conn(m), job("w", 1), old...), call(t, c.Conn(m), &musterv1.ViewRequest{}, old...)},
+				musterv1.Reason_REASON_NOT_SERVING: {call(t, c.Conn(m), hostJoin("a"), old...), sessionError(t, c, m, old...)},
+			} {
+				for _, err := range errs {
+					require.Equal(t, reason, Reason(err), err)
+					require.ErrorContains(t, err, "on this machine to v1.6.0 or later")
+				}
+			}
+			require.NoError(t, call(t, c.Conn(m), &musterv1.StatusRequest{}, old...))
+			for _, accepted := range [][]string{nil, {version.Key, "1"}, {version.Key, "7"}, {version.Key, "99"}} {
+				require.NoError(t, call(t, c.Conn(m), &musterv1.ViewRequest{}, accepted...))
 			}
 		}
-		_, err = cl.Cluster().Queue(Soon(t), &musterv1.QueueRequest{})
-		require.ErrorContains(t, err, "rules of version 2")
-		_, err = cl.Cluster().Set(Soon(t), &musterv1.SetRequest{Changes: []*musterv1.SettingChange{{Name: "min-run"}}})
-		require.ErrorContains(t, err, "the setting min-run requires rules of version 2")
-		time.Sleep(3 * time.Second) // all nodes have registered their versions
-		h.Runs("restarts")[0].Exited(&musterv1.Exit{Code: 1})
-		c.Eventually("the pause", func() bool { return c.World("restarts").PausedUntilNs != 0 })
-		require.Zero(t, log.decisions.Load())
-
-		log.version1.Store(false)
-		c.ReplaceLeader()
-		require.Equal(t, []string{"1 first", "2 second"}, turns(queueOf(t, cl)))
-		require.Equal(t, musterv1.Status_STATUS_RESTARTING, c.Status("restarts"))
-		c.AwaitStatus("restarts", Live)
-		require.Len(t, h.Runs("restarts"), 4)
-		require.Len(t, h.Runs("runs"), 2)
-		require.Equal(t, Live, c.Status("runs"))
-		usage, err := cl.Cluster().Usage(Soon(t), &musterv1.UsageRequest{})
-		require.NoError(t, err)
-		require.InDelta(t, 4*10_000, usage.Totals[0].SlotMs, 4*2000, "it counts from the move")
-
-		StopWorld(t, cl, "runs")
-		c.AwaitStatus("first", Live)
-		require.False(t, h.Runs("first")[0].Order.OnlyDevices, "it sees all GPUs, as it would have before")
-		require.Equal(t, Pending, c.Status("second"))
-		StopWorld(t, cl, "first")
-		submit(t, cl, "new", 1) // the host has declared its features again
-		c.AwaitStatus("new", Live)
-		c.AwaitStatus("second", Live)
-		c.RequireConverged()
 	})
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -111,17 +110,5 @@ func TestStats_OfEarlierHosts(t *testing.T) {
 		stats = requireStats(t, cl)
 		require.Equal(t, 1, slices.Index(stats.Curves[0].Median, 10))
 		require.Equal(t, []string{"rank 0: no curves from host a: it has gone"}, stats.Notes)
-	})
-}
-
-func TestStats_NoEmptyTailUnderOlderRules(t *testing.T) {
-	OneNode(t, func(cfg *node.Config) { cfg.Rules = 3 }, func(t *testing.T, c *Cluster) {
-		cl, a := c.Client(), joinCharter(t, c, "a", 1)
-		c.LiveGang(t, cl, "w", 1, 1, nil)
-		a.announce(t)
-		require.Len(t, requireStats(t, cl).Curves, 1)
-		StopWorld(t, cl, "w")
-		c.AwaitStatus("w", musterv1.Status_STATUS_STOPPED)
-		require.Empty(t, requireStats(t, cl).Curves)
 	})
 }

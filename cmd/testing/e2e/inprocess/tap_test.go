@@ -20,8 +20,6 @@ type tap struct {
 	stores map[string]*storage.Store
 	// decisions counts the writes of entries with commands of the scheduler, on all nodes.
 	decisions atomic.Int64
-	// version1 makes new leaders begin their terms as a binary that knows only those rules.
-	version1 atomic.Bool
 
 	mu      sync.Mutex
 	onPlace func(node string) (done bool)
@@ -53,12 +51,8 @@ type tappedLog struct {
 func (l *tappedLog) StoreLogs(logs []*raft.Log) error {
 	for _, log := range logs {
 		e := &musterv1.Entry{}
-		if log.Type != raft.LogCommand || proto.Unmarshal(log.Data, e) != nil || len(e.Commands) == 0 {
+		if log.Type != raft.LogCommand || proto.Unmarshal(log.Data, e) != nil {
 			continue
-		}
-		if start := e.Commands[0].GetTermStart(); start.GetMachineVersion() > 1 && l.tap.version1.Load() {
-			start.MachineVersion = 1
-			log.Data, _ = proto.Marshal(e) // Raft applies and sends this same Log
 		}
 		l.tap.see(l.node, e)
 	}

@@ -83,6 +83,14 @@ func (a agentArchive) start(servers ...*Server) {
 	a.WaitReady()
 }
 
+// startWithoutFirstServer leaves the cluster serving while n1 is down. Old rules move only once all
+// voters have started.
+func (a agentArchive) startWithoutFirstServer() {
+	a.start(a.Servers...)
+	require.Zero(a.t, a.Servers[0].Stop())
+	a.WaitReady()
+}
+
 func (a agentArchive) path(name string) string { return filepath.Join(a.dir, name) }
 
 // asRoot runs a verb that must succeed.
@@ -251,7 +259,7 @@ func TestFormats_AgentsOfAllReleases(t *testing.T) {
 	t.Parallel()
 	forEachArchive(t, agentArchives, func(t *testing.T, dir string) {
 		a := openAgentArchive(t, dir)
-		a.start(a.Servers[1:]...)
+		a.startWithoutFirstServer()
 		a.asRoot("state", "diff", a.path("saved.state"))
 		requireRecords(t, a.path("saved.state"))
 		for _, w := range archivedWork(t, a.Cluster, a.path("teams")) {
@@ -321,7 +329,7 @@ func TestFormats_LoginsOfAllReleases(t *testing.T) {
 	}
 	forEachArchive(t, agentArchives, func(t *testing.T, dir string) {
 		a := openAgentArchive(t, dir)
-		a.start(a.Servers[1:]...)
+		a.startWithoutFirstServer()
 		a.asRoot("state", "save", a.path("now.state")) // "access list" omits guest after its date
 		require.Regexp(t, `(?m)^\{"access":\{"name":"guest"`, a.asRoot("state", "inspect", a.path("now.state"), "-o", "json"))
 		for name, ask := range whoAmI {

@@ -183,6 +183,7 @@ func TestFormats_OfAllReleases(t *testing.T) {
 		for _, store := range logStores {
 			c, run := archived(t, dir, store)
 			saved := filepath.Join(dir, store+".state")
+			requireServedRules(t, c, saved)
 			run("state", "diff", saved)
 			requireRecords(t, saved)
 			teams, pools := filepath.Join(dir, store+".teams"), filepath.Join(dir, store+".pools")
