@@ -13,7 +13,7 @@ import (
 )
 
 // rulesOfFile returns the version of the rules in a state file.
-func rulesOfFile(t *testing.T, path string) uint32 {
+func rulesOfFile(t testing.TB, path string) uint32 {
 	file, err := os.Open(path)
 	require.NoError(t, err)
 	defer file.Close()
