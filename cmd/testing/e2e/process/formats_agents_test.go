@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -47,8 +48,13 @@ var archivedAddresses = []string{"127.72.0.1:19380", "127.72.0.2:19380", "127.72
 
 var archivedHosts = []string{"invited", "rooted"}
 
-// reserveArchivedAddresses waits for other runs of these tests. A UDP port is the lock.
+var usesArchivedAddresses sync.Mutex
+
+// reserveArchivedAddresses waits for other tests that use them. Between processes, a UDP port is
+// the lock.
 func reserveArchivedAddresses(t *testing.T) {
+	usesArchivedAddresses.Lock()
+	t.Cleanup(usesArchivedAddresses.Unlock)
 	for deadline := time.Now().Add(4 * patience); ; time.Sleep(100 * time.Millisecond) {
 		lock, err := net.ListenPacket("udp", archivedAddresses[0])
 		if err == nil {
