@@ -94,10 +94,11 @@ func (s *Server) hasOldRules() bool {
 	return rules > 0 && rules < version.Oldest
 }
 
-// refuseOldCaller says what to upgrade. A member is told to try again, since an agent stops its
-// programs after a final refusal, and they can still be taken over by a new agent.
+// refuseOldCaller says what to upgrade. The reason is not REASON_UNSUPPORTED, for which old clients
+// tell their users to upgrade the servers. A member is told to try again, since an agent stops its
+// programs after a final refusal, and a new agent can still take them over.
 func refuseOldCaller(method string, callerVersion uint32) error {
-	reason := musterv1.Reason_REASON_UNSUPPORTED
+	reason := musterv1.Reason_REASON_NOT_ALLOWED
 	if method == musterv1grpc.MemberService_Join_FullMethodName || method == musterv1grpc.MemberService_Session_FullMethodName {
 		reason = musterv1.Reason_REASON_NOT_SERVING
 	}

@@ -95,7 +95,7 @@ func TestOldCallers_AreToldWhatToUpgrade(t *testing.T) {
 		old := []string{version.Key, strconv.Itoa(version.Oldest - 1)}
 		for _, m := range c.Members {
 			for reason, errs := range map[musterv1.Reason][]error{
-				musterv1.Reason_REASON_UNSUPPORTED: {call(t, c.Conn(m), job("w", 1), old...), call(t, c.Conn(m), &musterv1.ViewRequest{}, old...)},
+				musterv1.Reason_REASON_NOT_ALLOWED: {call(t, c.Conn(m), job("w", 1), old...), call(t, c.Conn(m), &musterv1.ViewRequest{}, old...)},
 				musterv1.Reason_REASON_NOT_SERVING: {call(t, c.Conn(m), hostJoin("a"), old...), sessionError(t, c, m, old...)},
 			} {
 				for _, err := range errs {
