@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/bulk"
 )
 
 // goBlock matches a fenced block of Go code.
@@ -24,46 +26,74 @@ func complete(code string) string {
 	return head + "func join(ctx context.Context) error {\n" + code + "\treturn me.Err()\n}\n\nfunc main() { _ = join }\n"
 }
 
-// TestPages_GoCodeBuilds builds the Go code of the README and the SDK's page in another module,
-// which needs nothing that this module does not need. It uses the flags of "make build", so the
-// build cache has all that the code imports. It also runs the page's test, which uses mustertest.
+// TestPages_GoCodeBuilds checks the Go code of the README and the SDK's page. Another module must
+// be able to import all that the code needs, without a download. The code must also build, and the
+// page's test, which uses mustertest, must pass.
 func TestPages_GoCodeBuilds(t *testing.T) {
+	bulk.SkipIfRaced(t) // only the go command works here, and it would compile Muster again with cgo
+	t.Parallel()
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
-	dir := t.TempDir()
-	programs := 0
+	user := t.TempDir()
+	programs, tests := writeGoBlocks(t, root, user)
+	require.Len(t, programs, 2)
+	require.Len(t, tests, 1)
+
+	writeUserModule(t, root, user)
+	runGo(t, user, "list", "-deps", "-test", "./...")
+
+	// In the user's module, go would compile all of Muster again, because the version of a module
+	// is part of the build cache's keys. The files stay outside, so internal packages stay hidden.
+	for _, program := range programs {
+		runGo(t, root, "build", "-o", os.DevNull, "-ldflags", "-s -w", program)
+	}
+	require.Contains(t, runGo(t, root, "test", "-vet=off", "-v", tests[0]), "--- PASS: TestWorkerSurvivesFailover")
+}
+
+// writeGoBlocks writes each block of the pages to a package of its own below dir.
+func writeGoBlocks(t *testing.T, root, dir string) (programs, tests []string) {
 	for _, page := range []string{"README.md", "deploy/docs/guides/go.md"} {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		require.NoError(t, err)
 		for _, m := range goBlock.FindAllStringSubmatch(string(text), -1) {
-			programs++
-			program := filepath.Join(dir, fmt.Sprint("program", programs))
-			require.NoError(t, os.Mkdir(program, 0o755))
-			file := "main.go"
+			pkg := filepath.Join(dir, fmt.Sprint("program", len(programs)+len(tests)))
+			require.NoError(t, os.Mkdir(pkg, 0o755))
+			file := filepath.Join(pkg, "main.go")
 			if strings.Contains(m[1], "\nfunc Test") {
-				file = "main_test.go"
+				file = filepath.Join(pkg, "main_test.go")
+				tests = append(tests, file)
+			} else {
+				programs = append(programs, file)
 			}
-			require.NoError(t, os.WriteFile(filepath.Join(program, file), []byte(complete(m[1])), 0o644))
+			require.NoError(t, os.WriteFile(file, []byte(complete(m[1])), 0o644))
 		}
 	}
-	require.Equal(t, 3, programs)
+	return programs, tests
+}
 
-	mod := "module example.com/user\n\ngo 1.26.0\n\nrequire muster v0.0.0\n\nreplace muster => " + root + "\n"
+// writeUserModule makes dir a module that requires the checkout in root. Like the result of "go mod
+// tidy", it lists the indirect requirements. Without them, go would read the go.mod of each module
+// in the whole graph, and a build of Muster does not download all of those files.
+func writeUserModule(t *testing.T, root, dir string) {
+	ours, err := os.ReadFile(filepath.Join(root, "go.mod"))
+	require.NoError(t, err)
+	require.NotRegexp(t, `(?m)^(replace|exclude) `, string(ours), "these directives do not apply in a user's module")
+	mod := strings.Replace(string(ours), "module muster\n", "module example.com/user\n", 1)
+	mod += fmt.Sprintf("\nrequire muster v0.0.0\n\nreplace muster => %q\n", root)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte(mod), 0o644))
 	sums, err := os.ReadFile(filepath.Join(root, "go.sum"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.sum"), sums, 0o644))
+}
 
-	goTool := func(args ...string) string {
-		cmd := exec.CommandContext(t.Context(), "go", args...)
-		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod -trimpath", "CGO_ENABLED=0", "GOPROXY=off", "GOWORK=off")
-		output, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s", output)
-		return string(output)
-	}
-	goTool("build", "./...")
-	require.Contains(t, goTool("test", "-vet=off", "-v", "./..."), "--- PASS: TestWorkerSurvivesFailover")
+// runGo keeps the flags of this test's own build, so that it finds the imports in the build cache.
+func runGo(t *testing.T, dir string, args ...string) string {
+	cmd := exec.CommandContext(t.Context(), "go", args...)
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), "GOPROXY=off", "GOWORK=off")
+	output, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	return string(output)
 }
 
 // TestPages_ActorsGuideQuotesTheExample: the code of the guide builds, since the example does.

@@ -27,8 +27,11 @@ func module(t *testing.T, packages map[string]string) (dir string) {
 
 // reported returns the report of a real "go test".
 func reported(t *testing.T, dir string) (out, skips string) {
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-vet=off", "-trimpath", "./...")
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-buildvcs=false", "CGO_ENABLED=0", "GOWORK=off")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-vet=off", "./...")
+	// With other flags, go would compile the standard library again. But -count turns the cache of
+	// results off.
+	flags := strings.ReplaceAll(os.Getenv("GOFLAGS"), "-count=1", "") + " -buildvcs=false"
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS="+flags, "GOWORK=off")
 	events, _ := cmd.CombinedOutput() // some samples fail
 	var printed, skipped strings.Builder
 	counted, err := report(strings.NewReader(string(events)), &printed, &skipped)
