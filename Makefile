@@ -26,7 +26,7 @@ BUILT_FROM = $(shell commit=$$(git rev-parse HEAD 2>/dev/null) && echo "+$${comm
 # Rare garbage collections save a fifth of the time of the compiler, and of tests that only compute. Benchmarks, and tests that measure
 # memory, keep the default.
 RARE_GC := 400
-build keeper lint regenerate test test-race histories fuzz check-gates check-replay sim raft-search disk-search check-mutants sim-mutants raft-mutants disk-mutants check-compat: export GOGC := $(RARE_GC)
+build keeper lint regenerate test test-race test-race-short histories fuzz check-gates check-replay sim raft-search disk-search check-mutants sim-mutants raft-mutants disk-mutants check-compat check-planted: export GOGC := $(RARE_GC)
 $(TOOLS)/% $(CURDIR)/.build/released/%: export GOGC := $(RARE_GC)
 
 .PHONY: help help-all build install keeper test test-real lint generate regenerate demo cluster cluster-stop clean
@@ -108,7 +108,7 @@ test-real: build $(TESTRUN) ## run the tests that need real time, on an idle mac
 	MUSTER_REAL_TIME=1 $(TEST_ENV) $(if $(RACED),$(TEST_RACE),$(GO_TEST)) -p 1 -timeout 30m $$selection $(REPORT)
 
 # The last step bypasses the test cache, because these tests read every file of the tree.
-lint: $(STATICCHECK) $(ACTIONLINT) ## check formatting, vet, staticcheck, the workflow, imports, purity and English
+lint: $(STATICCHECK) $(ACTIONLINT) ## check formatting, vet, staticcheck, the workflows, imports, purity and English
 	@unformatted=$$(find . -name '*.go' -not -path './.*' -print0 | xargs -0 gofmt -l); \
 	if [ -n "$$unformatted" ]; then echo "not formatted; run gofmt -w on:"; echo "$$unformatted"; exit 1; fi
 	go vet ./...

@@ -1,6 +1,9 @@
 # Checks of the Python package, the generated files and the console.
 
-.PHONY: lint-python check-generate check-console test-browser console-pictures
+# Further flags of "make test-browser", such as -run Queue.
+BROWSER_FLAGS ?=
+
+.PHONY: lint-python check-generate check-console test-browser test-browser-short console-pictures
 
 lint-python: ## check new Python files with ruff and mypy; needs both, or micromamba
 	.ci/lint-python
@@ -19,7 +22,10 @@ check-console: $(BUF) $(NODE_TOOLS) ## check the types of the console against th
 	$(NODE_TOOLS)/.bin/tsc --project .ci/tools/ui
 
 test-browser: build $(NODE_TOOLS) ## test the console in Chromium, and keep pictures in .build/console; needs npm
-	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -v -count=1 -parallel 3 -timeout 15m
+	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -v -count=1 -parallel 3 -timeout 15m $(BROWSER_FLAGS)
+
+test-browser-short: BROWSER_FLAGS += -run 'TestStory|TestJobs|TestQueue|TestReader|TestHostileText|TestAccessibility'
+test-browser-short: test-browser ## run the main tests of test-browser
 
 console-pictures: build ## make the pictures of deploy/docs/guides/console.md again
 	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -count=1 -run '^TestPictures' -pictures $(CURDIR)/deploy/docs/guides/console

@@ -1,7 +1,7 @@
 # Tests beyond "make test" and "make test-real".
 
 .PHONY: test-race-product test-guarded test-install test-bare test-bare-user test-race test-race-first test-race-second test-race-rest
-.PHONY: test-long test-long-only
+.PHONY: test-race-short test-long test-long-only
 
 # The real-time tests of these packages start muster. Those of compat belong to "make check-compat".
 START_MUSTER := ./cmd/testing/e2e/process ./cmd/internal/cli ./cmd/testing/bench ./transport/client
@@ -44,6 +44,9 @@ test-race-second:
 
 test-race-rest:
 	@$(TEST_ENV) $(TEST_RACE) $(ON_ONE_PROCESSOR) $$($(PACKAGES) | grep -vxF $(addprefix -e ,$(NOT_IN_RACE_REST))) $(REPORT)
+
+test-race-short: build $(TESTRUN) ## run the tests of Raft, the leader, the transport and the agent with the race detector
+	@$(TEST_ENV) $(TEST_RACE) $(ON_ONE_PROCESSOR) ./raftnode/... ./system/... ./transport/... ./cmd/internal/host/... $(REPORT)
 
 test-long: build cdi-hook $(TESTRUN) ## run all tests, also those that take minutes
 	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -p 1 -timeout 3h ./... $(REPORT)

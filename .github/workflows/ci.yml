@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # The tests of upgrades build each release from the history.
+          fetch-depth: 0 # The history shows which paths have changed, and has the releases for the tests of upgrades.
           persist-credentials: false
       - name: Trust the checkout
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"

@@ -1,6 +1,7 @@
 // Package lint checks rules of the source tree that the compiler does not check. It contains only
 // tests, one file for each subject:
 //
+//	ci_test.go           CI selects steps by their paths, and runs all steps each night
 //	clock_test.go        only a few files use the wall clock
 //	copies_test.go       a copy of a message declares the fields that it omits
 //	environment_test.go  the manual lists every variable
