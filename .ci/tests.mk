@@ -51,11 +51,11 @@ test-race-short: build $(TESTRUN) ## run the tests of Raft, the leader, the tran
 test-long: build cdi-hook $(TESTRUN) ## run all tests, also those that take minutes
 	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -p 1 -timeout 3h ./... $(REPORT)
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/testing/e2e/process
-	@$(MAKE) --no-print-directory test-upgrade
+	@$(MAKE) --no-print-directory test-upgrade test-too-old test-old-keepers test-migration
 	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
 
 # The tests that it leaves out have targets of their own. One package runs at a time, since many of these tests fill the machine.
 test-long-only: build cdi-hook $(TESTRUN) ## run only the tests that take minutes or have a long form, without the race detector
 	@selection=$$($(TESTRUN) long $$($(PACKAGES))); \
 	MUSTER_LONG=1 $(TEST_ENV) $(GO_TEST) -count=1 -p 1 -timeout 3h \
-		-skip '^Test(Mutants_|DiskMutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
+		-skip '^Test(Mutants_|DiskMutants_|Gates_|Torture|Upgrade_|TooOld_|Install_)' $$selection $(REPORT)
