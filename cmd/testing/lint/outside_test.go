@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"unicode/utf8"
 
@@ -19,6 +21,13 @@ import (
 // ignores.
 func textFiles(t *testing.T) map[string]string {
 	t.Helper()
+	files, err := readTextFiles()
+	require.NoError(t, err)
+	return maps.Clone(files)
+}
+
+// readTextFiles reads the tree once for all tests.
+var readTextFiles = sync.OnceValues(func() (map[string]string, error) {
 	files := map[string]string{}
 	err := fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
@@ -35,9 +44,8 @@ func textFiles(t *testing.T) map[string]string {
 		}
 		return err
 	})
-	require.NoError(t, err)
-	return files
-}
+	return files, err
+})
 
 var (
 	// upward matches a path that begins with "..".
