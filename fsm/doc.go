@@ -328,4 +328,8 @@
 // the open version in rules_log_versions.go, and applies only if State.follows that gate. The state
 // moves to a version when all voters know it. Texts that are stored (reasons, causes, events,
 // answers) are part of the rules. TestGolden fails if a rule changes without a gate.
+//
+// A gate is never deleted, since a data directory of any release may have entries that need its old
+// path. "make check-gates" demands a golden log for both paths of each released gate.
+// golden_old_paths_test.go says how the last release records the logs of the old paths.
 package fsm

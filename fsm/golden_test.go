@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"archive/zip"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -24,94 +25,151 @@ const goldenDir = "testdata/golden"
 // golden is these files, in goldenDir or in a zip file there:
 //
 //	NAME.log     an entry on each line: index, term, base64
-//	NAME.trace   the line of replay for each entry; version 1 has none
+//	NAME.trace   the line of replay for each entry; only the goldens in a zip file have one
 //	NAME.state   the state after the last entry
 //	NAME.digest  its digest
 //
-// MUSTER_GOLDEN=v8 writes v8.zip. Do that once, for a release.
+// MUSTER_GOLDEN=v8 writes v8.zip. Do that once, for a release. golden_old_paths_test.go explains the
+// archives named before_*.zip.
 func TestGolden(t *testing.T) {
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
 		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))
 	}
-	forEachGolden(t, checkGolden)
+	for _, g := range readAllGoldens(t) {
+		t.Run(g.fullName(), func(t *testing.T) { require.NoError(t, g.check()) })
+	}
 }
 
-// A golden names the files of one golden log. They are read from their archive, since unpacking it
-// would take most of the time of a run that selects a few logs.
+// A golden is a log, with the results that a release had for it.
 type golden struct {
-	files    fs.FS
-	name     string
-	hasTrace bool
+	archive string // empty for the files in goldenDir itself
+	name    string
+	log     []fsmtest.Logged
+	trace   []string // nil if the golden has none
+	state   string
+	digest  string
 }
 
-type goldenCheck func(*testing.T, golden)
+func (g *golden) fullName() string { return strings.TrimPrefix(g.archive+"/"+g.name, "/") }
 
-// forEachGolden runs a subtest for each golden log of each version.
-func forEachGolden(t *testing.T, check goldenCheck) {
-	checkGoldens(t, golden{files: os.DirFS(goldenDir)}, check)
+// readAllGoldens returns the golden logs of all versions.
+func readAllGoldens(t *testing.T) []*golden {
+	goldens := readGoldens(t, os.DirFS(goldenDir), "")
 	archives, err := filepath.Glob(goldenDir + "/*.zip")
 	require.NoError(t, err)
 	require.NotEmpty(t, archives)
-	for _, path := range archives {
-		t.Run(filepath.Base(path), func(t *testing.T) {
-			archive, err := zip.OpenReader(path)
-			require.NoError(t, err)
-			defer archive.Close()
-			checkGoldens(t, golden{files: archive, hasTrace: true}, check)
-		})
+	for _, archive := range archives {
+		goldens = append(goldens, readArchive(t, archive)...)
 	}
+	return goldens
 }
 
-// checkGoldens checks g under each name that its files have.
-func checkGoldens(t *testing.T, g golden, check goldenCheck) {
-	logs, err := fs.Glob(g.files, "*.log")
+func readArchive(t *testing.T, file string) []*golden {
+	archive, err := zip.OpenReader(file)
 	require.NoError(t, err)
-	require.NotEmpty(t, logs)
-	for _, log := range logs {
-		g.name = strings.TrimSuffix(log, ".log")
-		t.Run(g.name, func(t *testing.T) { check(t, g) })
-	}
+	defer archive.Close()
+	return readGoldens(t, archive, filepath.Base(file))
 }
 
-func checkGolden(t *testing.T, g golden) {
-	read := func(suffix string) string {
-		content, err := fs.ReadFile(g.files, g.name+suffix)
+func readGoldens(t *testing.T, files fs.FS, archive string) (goldens []*golden) {
+	read := func(name string) string {
+		content, err := fs.ReadFile(files, name)
 		require.NoError(t, err)
 		return string(content)
 	}
-	logFile := filepath.Join(t.TempDir(), "log")
-	require.NoError(t, os.WriteFile(logFile, []byte(read(".log")), 0o600))
-	log, err := fsmtest.ReadLog(logFile)
+	logs, err := fs.Glob(files, "*.log")
 	require.NoError(t, err)
-	replayed, trace := replay(t, log)
-	if g.hasTrace && trace != read(".trace") {
-		t.Fatalf("a released rule has changed, so give the change a gate: %s", firstDifference(read(".trace"), trace))
-	}
-	file := read(".state")
-	loaded, err := fsm.Decode(strings.NewReader(file))
-	require.NoError(t, err)
-	for _, s := range []*fsm.State{replayed, loaded} {
-		require.Equal(t, read(".digest"), digestLine(s))
-		again, err := fsmtest.Encode(s)
+	require.NotEmpty(t, logs)
+	dir := t.TempDir()
+	for _, log := range logs {
+		name := strings.TrimSuffix(log, ".log")
+		g := &golden{archive: archive, name: name, state: read(name + ".state"), digest: read(name + ".digest")}
+		unpacked := filepath.Join(dir, log)
+		require.NoError(t, os.WriteFile(unpacked, []byte(read(log)), 0o600))
+		g.log, err = fsmtest.ReadLog(unpacked)
 		require.NoError(t, err)
-		require.True(t, file == string(again), "the state encodes differently")
+		if archive != "" {
+			g.trace = slices.Collect(strings.Lines(read(name + ".trace")))
+			require.Len(t, g.trace, len(g.log), name)
+		}
+		goldens = append(goldens, g)
 	}
+	return goldens
+}
+
+// check replays the log, and returns the first difference from the results of the release.
+func (g *golden) check() error { return g.checkWith(newTracer()) }
+
+func (g *golden) checkWith(tr *tracer) error {
+	tr.tracesVacated = strings.HasPrefix(g.archive, "before_v4_")
+	for i, l := range g.log {
+		line, err := tr.apply(l)
+		if err != nil {
+			return err
+		}
+		if strings.HasSuffix(g.archive, "_by_72d4c91.zip") { // that release did not report vacated places
+			line = strings.Replace(line, " replans=false,false", "", 1)
+		}
+		if g.trace != nil && line != g.trace[i] {
+			return fmt.Errorf("a released rule has changed, so give the change a gate: entry %d\n  expected: %s  got:      %s",
+				l.Index, g.trace[i], line)
+		}
+	}
+	loaded, err := fsm.Decode(strings.NewReader(g.state))
+	if err != nil {
+		return err
+	}
+	for _, s := range []*fsm.State{tr.state, loaded} {
+		if digest := digestLine(s); digest != g.digest {
+			return fmt.Errorf("the last digest differs\n  expected: %s  got:      %s", g.digest, digest)
+		}
+		again, err := fsmtest.Encode(s)
+		if err != nil {
+			return err
+		}
+		if string(again) != g.state {
+			return errors.New("the state encodes differently")
+		}
+	}
+	return nil
+}
+
+// A tracer replays a log, and describes the result of each entry in a line.
+type tracer struct {
+	state *fsm.State
+	tasks taskTrace
+	// tracesVacated adds the runs that hosts must end to the lines before version 4.
+	tracesVacated bool
+}
+
+func newTracer() *tracer {
+	return &tracer{state: fsm.New(), tasks: taskTrace{known: map[uint64]taskFacts{}}}
+}
+
+func (tr *tracer) apply(l fsmtest.Logged) (line string, err error) {
+	s := tr.state
+	applied, err := l.Apply(s)
+	if err != nil {
+		return "", err
+	}
+	line = traceEntry(s, applied.Effects)
+	if s.KeepsAccounts() { // the traces before version 4 lack these facts
+		line += traceVacated(applied.Effects) + tr.tasks.next(s, l.Term, applied.Effects)
+	} else if tr.tracesVacated {
+		line += traceVacated(applied.Effects)
+	}
+	return line + "\n", nil
 }
 
 func replay(t *testing.T, log []fsmtest.Logged) (*fsm.State, string) {
-	s := fsm.New()
+	tr := newTracer()
 	var trace strings.Builder
-	tasks := taskTrace{known: map[uint64]taskFacts{}}
 	for _, l := range log {
-		applied, err := l.Apply(s)
+		line, err := tr.apply(l)
 		require.NoError(t, err)
-		trace.WriteString(traceEntry(s, applied.Effects))
-		if s.KeepsAccounts() { // the traces before version 4 lack these facts
-			trace.WriteString(traceVacated(applied.Effects) + tasks.next(s, l.Term, applied.Effects))
-		}
-		trace.WriteString("\n")
+		trace.WriteString(line)
 	}
-	return s, trace.String()
+	return tr.state, trace.String()
 }
 
 // traceEntry returns the start of the digest, which locates a difference. It adds the facts that

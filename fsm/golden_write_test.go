@@ -67,24 +67,37 @@ func writeGoldens(t *testing.T, path string) {
 	require.NoError(t, os.WriteFile(path, packed.Bytes(), 0o644))
 }
 
+// writeGolden records a log with the results of this tree. The next release calls it from
+// testdata/recorder/record_test.go, so its signature must stay.
 func writeGolden(t *testing.T, archive *zip.Writer, name string, log []fsmtest.Logged) {
+	s, trace := replay(t, log)
+	file, err := fsmtest.Encode(s)
+	require.NoError(t, err)
+	g := &golden{log: log, trace: []string{trace}, state: string(file), digest: digestLine(s)}
+	g.write(t, archive, name)
+}
+
+// write adds the files of g to an archive.
+func (g *golden) write(t *testing.T, archive *zip.Writer, name string) {
 	add := func(suffix, content string) {
 		w, err := archive.Create(name + suffix)
 		require.NoError(t, err)
 		_, err = w.Write([]byte(content))
 		require.NoError(t, err)
 	}
+	add(".log", logText(g.log))
+	add(".trace", strings.Join(g.trace, ""))
+	add(".state", g.state)
+	add(".digest", g.digest)
+}
+
+// logText returns a log in the form that fsmtest.ReadLog reads.
+func logText(log []fsmtest.Logged) string {
 	var entries strings.Builder
 	for _, l := range log {
 		fmt.Fprintf(&entries, "%d %d %s\n", l.Index, l.Term, base64.StdEncoding.EncodeToString(l.Entry))
 	}
-	s, trace := replay(t, log)
-	file, err := fsmtest.Encode(s)
-	require.NoError(t, err)
-	add(".log", entries.String())
-	add(".trace", trace)
-	add(".state", string(file))
-	add(".digest", digestLine(s))
+	return entries.String()
 }
 
 // rebuiltFrom returns the log of a new cluster that restores the file of another, which no script
