@@ -165,8 +165,9 @@ func survey(g *golden) (surveyed, error) {
 	return s, g.checkWith(tr)
 }
 
-// holder returns a golden that fails under the forcing, or nil. A log that reaches none of the forced
-// uses cannot fail. To save time, it begins with short logs in which the forcing overrules many visits.
+// holder returns a golden that fails under the forcing, or nil. A log that reaches none of the
+// forced uses cannot fail. To save time, it begins with short logs in which the forcing overrules
+// many visits.
 func (f forcing) holder(goldens []surveyed) *golden {
 	type candidate struct {
 		*golden
@@ -200,8 +201,8 @@ func (f forcing) holder(goldens []surveyed) *golden {
 	return nil
 }
 
-// shortcutsFile has a gate and a golden on each line. It only saves time: without it, the search for
-// a holder replays most logs many times.
+// shortcutsFile has a gate and a golden on each line. It only saves time: without it, the search
+// for a holder replays most logs many times.
 const shortcutsFile = "testdata/gate_shortcuts.list"
 
 // A holderSearch finds the holders of forcings among all goldens.
@@ -222,8 +223,8 @@ func newHolderSearch(t *testing.T) *holderSearch {
 	return s
 }
 
-// find returns a golden that fails under the forcing of a gate of a version. It returns nil only after
-// it has considered all goldens.
+// find returns a golden that fails under the forcing of a gate of a version. It returns nil only
+// after it has considered all goldens.
 func (s *holderSearch) find(t *testing.T, f forcing, version uint32) *golden {
 	isShortcut := func(g *golden) bool {
 		return strings.TrimSuffix(g.name, newerFields) == f.gate || slices.Contains(s.shortcuts[f.gate], g.fullName())
@@ -243,8 +244,8 @@ func (s *holderSearch) find(t *testing.T, f forcing, version uint32) *golden {
 	return nil
 }
 
-// survey returns the matching goldens. They must pass, since one that fails anyway would seem to hold
-// each gate.
+// survey returns the matching goldens. They must pass, since one that fails anyway would seem to
+// hold each gate.
 func (s *holderSearch) survey(t *testing.T, matches func(*golden) bool) (all []surveyed) {
 	for _, g := range s.goldens {
 		if !matches(g) {

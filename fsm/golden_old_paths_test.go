@@ -22,25 +22,27 @@ import (
 
 // The golden logs of the old paths.
 //
-// The scripts of a release show what its own rules do, so they seldom reach a path that only a later
-// gate sets apart. For those paths, before_v8_by_COMMIT.zip has a log for each gate of version 8, under
-// rules 7. The log has the name of its gate, and fails if the gate is deleted. It is made in three steps:
+// The scripts of a release show what its own rules do, so they seldom reach a path that only a
+// later gate sets apart. For those paths, before_v8_by_COMMIT.zip has a log for each gate of
+// version 8, under rules 7. The log has the name of its gate, and fails if the gate is deleted. It
+// is made in three steps:
 //
 //  1. The entries come from v8.zip, in which each gate is reached. Only the versions that the nodes
 //     announce are lowered.
-//  2. The code of COMMIT, the last release, applies them, and writes the traces, states and digests.
-//     So the results are those of the release, and not what this tree believes about it.
-//  3. This tree must have the same results for all logs. For each gate, the archive keeps the shortest
-//     log that fails if the gate is forced open.
+//  2. The code of COMMIT, the last release, applies them, and writes the traces, states and
+//     digests. So the results are those of the release, and not what this tree believes about it.
+//  3. This tree must have the same results for all logs. For each gate, the archive keeps the
+//     shortest log that fails if the gate is forced open.
 //
 // If no log is found for a gate, add a script that begins with "term version=7" and reaches the old
 // path, and write both archives again. After the release, they never change.
 //
 // Some gates make the old rules ignore a new field. Only a newer leader writes that field, during a
 // rolling upgrade, and the old release applies it as a follower. The names of such logs end in
-// newerFields. Other gates refuse a new command, which the old release cannot apply at all. Their logs
-// have the results of the first release that knew the command, under the old rules. So has the log of
-// a gate that refuses a new field. For a new gate of these kinds, its script in v8.zip is enough.
+// newerFields. Other gates refuse a new command, which the old release cannot apply at all. Their
+// logs have the results of the first release that knew the command, under the old rules. So has the
+// log of a gate that refuses a new field. For a new gate of these kinds, its script in v8.zip is
+// enough.
 
 const newerFields = "_with_newer_fields"
 
@@ -124,10 +126,10 @@ func recordWithRelease(t *testing.T, commit, logs string) []*golden {
 	return readArchive(t, filepath.Join(logs, "recorded.zip"))
 }
 
-// agreeing returns the goldens for which this tree has the results of the release. Any other one shows
-// that a rule has changed without a gate, unless it has newer fields: the old rules refuse some of
-// those, whereas the release ignores them. A log that restores a file may have newer fields in that
-// file. It is reported too, and the archive is written without it.
+// agreeing returns the goldens for which this tree has the results of the release. Any other one
+// shows that a rule has changed without a gate, unless it has newer fields: the old rules refuse
+// some of those, whereas the release ignores them. A log that restores a file may have newer fields
+// in that file. It is reported too, and the archive is written without it.
 func agreeing(t *testing.T, recorded []*golden) (same []surveyed) {
 	for _, g := range recorded {
 		s, err := survey(g)
@@ -141,8 +143,8 @@ func agreeing(t *testing.T, recorded []*golden) (same []surveyed) {
 	return same
 }
 
-// bestForOldPath returns the shortest log that depends on the old path of a gate, or nil. It prefers
-// a log that the release could have written as the leader.
+// bestForOldPath returns the shortest log that depends on the old path of a gate, or nil. It
+// prefers a log that the release could have written as the leader.
 func bestForOldPath(gate string, recorded []surveyed) *golden {
 	byLength := slices.SortedStableFunc(slices.Values(recorded), func(a, b surveyed) int { return cmp.Compare(len(a.log), len(b.log)) })
 	open := forcing{gate: gate, version: alwaysOpen}

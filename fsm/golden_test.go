@@ -29,8 +29,8 @@ const goldenDir = "testdata/golden"
 //	NAME.state   the state after the last entry
 //	NAME.digest  its digest
 //
-// MUSTER_GOLDEN=v8 writes v8.zip. Do that once, for a release. golden_old_paths_test.go explains the
-// archives named before_*.zip.
+// MUSTER_GOLDEN=v8 writes v8.zip. Do that once, for a release. golden_old_paths_test.go explains
+// the archives named before_*.zip.
 func TestGolden(t *testing.T) {
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
 		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))

@@ -17,9 +17,9 @@ import (
 // test replays all logs for each of them, so record a log if there can be one.
 var gatesWithoutOldPath = map[string]string{}
 
-// TestGates_AreHeldByGoldens: TestGolden fails if a released gate loses one of its two paths. For the
-// new path, the test closes each use of the gate in turn. For the old path, it opens all uses at
-// once, which has the effect of deleting the gate.
+// TestGates_AreHeldByGoldens: TestGolden fails if a released gate loses one of its two paths. For
+// the new path, the test closes each use of the gate in turn. For the old path, it opens all uses
+// at once, which has the effect of deleting the gate.
 func TestGates_AreHeldByGoldens(t *testing.T) {
 	need.Long(t, "check-gates")
 	if !areGatesHooked() {

@@ -1,7 +1,7 @@
 package fsm_test
 
-// TestRecordOldPaths copies this file into the package fsm of an earlier release, and runs it there.
-// So it may use only what that release has.
+// TestRecordOldPaths copies this file into the package fsm of an earlier release, and runs it
+// there. So it may use only what that release has.
 
 import (
 	"archive/zip"
@@ -46,8 +46,8 @@ func TestRecordLogs(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "recorded.zip"), packed.Bytes(), 0o600))
 }
 
-// entriesOfKnownCommands returns the entries that this release can apply, without unknown fields and
-// with them.
+// entriesOfKnownCommands returns the entries that this release can apply, without unknown fields
+// and with them.
 func entriesOfKnownCommands(t *testing.T, log []fsmtest.Logged) (known, newer []fsmtest.Logged) {
 	for _, l := range log {
 		e := &musterv1.Entry{}
