@@ -298,7 +298,7 @@ func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, m
 		return Limit{} // the world may borrow beyond the quota
 	}
 	if l, ok := exceededRoomLimit(limits.Gpus, limits.Slots, h.Firm, more); ok {
-		l.IsQuota, l.IsAmount = true, true
+		l.IsQuota = true
 		return l
 	}
 	return Limit{}
@@ -340,11 +340,6 @@ type Limit struct {
 
 	// AllowanceOf is the owner whose allowance sets the limit; empty for a limit of the team.
 	AllowanceOf string
-
-	// IsAmount equals IsQuota in each limit that Exceeds returns.
-	//
-	// Deprecated: Use IsQuota.
-	IsAmount bool
 }
 
 // Holder names those in a team to whom the limit applies.

@@ -8,8 +8,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Programs for v1.1.0 read IsAmount to learn whether preemptible worlds may exceed a limit.
-func TestExceeds_SetsIsAmount(t *testing.T) {
+// Preemptible worlds may exceed a quota, but not a maximum.
+func TestExceeds_TellsQuotasFromMaximums(t *testing.T) {
 	one := new(uint32(1))
 	spec := &musterv1.WorldSpec{Exec: &musterv1.Exec{Program: "p"}}
 	for limits, want := range map[*musterv1.TeamLimits]bool{
@@ -18,6 +18,6 @@ func TestExceeds_SetsIsAmount(t *testing.T) {
 	} {
 		limit := Holding{}.Exceeds(limits, &musterv1.WorldRecord{Owner: "ann", Spec: spec}, Room{GPUs: 2, Slots: 2})
 		require.EqualValues(t, 1, limit.Most, "%v", limits)
-		require.Equal(t, want, limit.IsAmount, "%v", limits)
+		require.Equal(t, want, limit.IsQuota, "%v", limits)
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/fsm"
 	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -90,20 +89,10 @@ func TestBacklog_KeepsTheLastEvents(t *testing.T) {
 	require.NotZero(t, r.State.NextNotice(generation).Dropped)
 	var last *musterv1.Event
 	for next := r.State.NextNotice(generation); next != nil; next = r.State.NextNotice(generation) {
-		requireDeprecatedFields(t, *next)
 		last = next.Events[len(next.Events)-1]
 		r.notified(&musterv1.Notified{Generation: generation, Position: next.Position})
 	}
 	require.Equal(t, musterv1.Status_STATUS_STOPPED, last.Status)
-}
-
-// requireDeprecatedFields checks what programs for v1.0.0 read of a notice, also after Cut.
-func requireDeprecatedFields(t *testing.T, n fsm.Notice) {
-	for range 2 {
-		require.Equal(t, n.Skipped+n.Dropped, n.Missing)
-		require.Equal(t, n.Later > 0, n.More)
-		n.Cut(1)
-	}
 }
 
 func TestBacklog_IsBounded(t *testing.T) {

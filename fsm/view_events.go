@@ -209,15 +209,6 @@ type Notice struct {
 	Position uint64
 	// Later is the number of events that follow already.
 	Later int
-
-	// Missing is the number of events that the receiver will never get.
-	//
-	// Deprecated: Add Skipped and Dropped.
-	Missing uint64
-	// More reports whether events follow already.
-	//
-	// Deprecated: Use Later.
-	More bool
 }
 
 // The limits of the events in one Notice.
@@ -253,8 +244,6 @@ func (s *State) NextNotice(generation uint64) *Notice {
 	}
 	n.Position = lastPosition(n.Events, generation)
 	n.Later = len(events) - len(n.Events)
-	n.Missing = n.Skipped + n.Dropped
-	n.More = n.Later > 0
 	return n
 }
 
@@ -263,7 +252,6 @@ func (n *Notice) Cut(limit int) {
 	if rest := len(n.Events) - limit; rest > 0 {
 		n.Events = n.Events[:limit]
 		n.Later += rest
-		n.More = true
 	}
 	n.Position = lastPosition(n.Events, n.Generation)
 }

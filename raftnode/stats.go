@@ -39,11 +39,6 @@ type Stats struct {
 	// Followers has, on a leader, the time since each follower last accepted a message, by name. It
 	// lacks followers that never did.
 	Followers map[string]time.Duration
-
-	// FreeBytes is the free space on the disk; 0 if unknown.
-	//
-	// Deprecated: Use Space.Free.
-	FreeBytes int64
 }
 
 // Stats returns the node's measurements. It reads the sizes of the log's files.
@@ -54,7 +49,6 @@ func (n *Node) Stats() Stats {
 		LogBytes: n.storage.LogBytes(), FreshLogBytes: n.applier.bytes.Load(), SnapshotBytes: n.storage.SnapshotBytes(),
 		Followers: map[string]time.Duration{},
 	}
-	s.FreeBytes = s.Space.Free
 	if t := n.term.Load(); t != nil {
 		t.mu.Lock()
 		s.Waiting = len(t.queue)

@@ -93,7 +93,6 @@ func TestStats_Sizes(t *testing.T) {
 	require.Positive(t, before.LogBytes)
 	require.Positive(t, before.FreshLogBytes)
 	require.Positive(t, before.Space.Free)
-	require.Equal(t, before.Space.Free, before.FreeBytes)
 	require.Zero(t, before.SnapshotBytes, "there is no snapshot")
 	fill(t, c, 0)
 	after := c.Leader().Node.Stats()

@@ -23,15 +23,6 @@ func (s *System) Waiting() []scheduler.TeamQueue {
 	return l.planner.latest().Teams(l.clock.NowNs())
 }
 
-// ExplainQueue returns a note on the turn of a waiting world; empty unless this node leads and has
-// it in its queue.
-//
-// Deprecated: Use [System.ExplainTurn], whose callers need not search the note.
-func (s *System) ExplainQueue(ctx context.Context, generation uint64) string {
-	note, _ := s.ExplainTurn(ctx, generation)
-	return note
-}
-
 // ExplainTurn returns the fields queue_note and team_limit of an ExplainResponse. Both are empty
 // unless this node leads and has the world in its queue.
 func (s *System) ExplainTurn(ctx context.Context, generation uint64) (note, teamLimit string) {

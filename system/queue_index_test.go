@@ -70,7 +70,8 @@ func TestListing_OfOneJobVisitsNoOther(t *testing.T) {
 	p.term.sys.ExplainJobs(t.Context(), map[uint64]*musterv1.JobSummary{job.Generation: job})
 	p.term.sys.MarkTrouble(job)
 	require.Equal(t, "8 GPUs are needed, and none is free", job.Reason)
-	require.Contains(t, p.term.sys.ExplainQueue(t.Context(), job.Generation), "number 10 of 20")
+	note, _ := p.term.sys.ExplainTurn(t.Context(), job.Generation)
+	require.Contains(t, note, "number 10 of 20")
 }
 
 func TestListing_StopsWhenItsCallerHasGone(t *testing.T) {

@@ -79,7 +79,8 @@ func TestQueue_WithoutAPlan(t *testing.T) {
 		require.Same(t, created, f.sys.AwaitDecision(t.Context(), created))
 		_, err := f.sys.Queue(t.Context(), fsm.Rights{}, &musterv1.QueueRequest{}, 0)
 		require.ErrorIs(t, err, errNoPlan)
-		require.Empty(t, f.sys.ExplainQueue(t.Context(), created.Generation))
+		note, _ := f.sys.ExplainTurn(t.Context(), created.Generation)
+		require.Empty(t, note)
 		require.Equal(t, 3*planTimeout, time.Since(began))
 
 		began = time.Now()

@@ -189,6 +189,7 @@ func TestSession_GraceIsTheSetting(t *testing.T) {
 		f, _, _ := newFake(t, settings)
 		f.lead()
 		s, _, _ := open(t, f)
-		require.Equal(t, 3*time.Second, s.Grace())
+		_, grace := s.Fleet()
+		require.Equal(t, 3*time.Second, grace)
 	})
 }

@@ -64,14 +64,6 @@ func (s *Session) Fleet() (hosts int, grace time.Duration) {
 	return hosts, grace
 }
 
-// Grace returns the time that members have to reconnect after a leader change.
-//
-// Deprecated: Use Fleet.
-func (s *Session) Grace() time.Duration {
-	_, grace := s.Fleet()
-	return grace
-}
-
 // Hello applies a hello. From then on the session speaks for all of its members without a
 // verdict, which Hello returns as speaksFor. number is the state's number after the hello.
 func (s *Session) Hello(ctx context.Context, h *musterv1.Hello) (verdicts []*musterv1.Verdict, speaksFor []*musterv1.HelloMember, number uint64, err error) {

@@ -26,7 +26,6 @@ type refKind int
 
 const (
 	worldKind refKind = iota
-	hostKind
 	procKind
 	actorKind
 	portKind
@@ -76,7 +75,7 @@ func Compare(a, b Ref) int {
 	ka, kb := a.key(), b.key()
 	return cmp.Or(
 		strings.Compare(string(ka.world), string(kb.world)),
-		cmp.Compare(min(ka.kind, hostKind), min(kb.kind, hostKind)), // a world precedes rank 0
+		cmp.Compare(min(ka.kind, procKind), min(kb.kind, procKind)), // a world precedes rank 0
 		cmp.Compare(ka.rank, kb.rank),
 		cmp.Compare(min(ka.kind, actorKind), min(kb.kind, actorKind)),
 		strings.Compare(ka.actor, kb.actor),

@@ -57,8 +57,3 @@ func (t *Transport) ConfirmedHeartbeat() time.Time {
 	}
 	return time.Time{}
 }
-
-// EndHeartbeats does nothing.
-//
-// Deprecated: Raft answers no heartbeat after its shutdown, so there is nothing to wait for.
-func (t *Transport) EndHeartbeats() {}

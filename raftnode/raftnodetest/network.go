@@ -58,15 +58,6 @@ func (n *Network) SetDelay(d time.Duration) {
 	n.delay = d
 }
 
-// Delay returns the delay that SetDelay has set, without those of faults.
-//
-// Deprecated: Keep the value that you give to SetDelay.
-func (n *Network) Delay() time.Duration {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.delay
-}
-
 // Tap receives each write to one connection, and returns how long it is delayed. Later writes in
 // the same direction wait for it, as with TCP. It must neither block nor call the Network.
 type Tap func(byCaller bool, data []byte) time.Duration

@@ -141,11 +141,3 @@ func TestNetwork_BlockedLinkHoldsDataAndWritersBack(t *testing.T) {
 		require.Equal(t, time.Minute, time.Since(began))
 	})
 }
-
-func TestNetwork_DelayIsThatOfSetDelay(t *testing.T) {
-	n := NewNetwork()
-	require.Zero(t, n.Delay())
-	n.SetDelay(time.Second)
-	n.Impair(Fault{Delay: time.Minute})
-	require.Equal(t, time.Second, n.Delay())
-}

@@ -119,7 +119,6 @@ func do[A any](ctx context.Context, c *Client, call call, send attempt[A]) (A, e
 			}
 			return answer, nil
 		}
-		a.logFailure(err)
 		if call.onFailure != nil {
 			call.onFailure(err)
 		}

@@ -59,11 +59,6 @@ type Config struct {
 	// Insecure allows connections without TLS, for an open cluster. So does MUSTER_INSECURE=1,
 	// or true.
 	Insecure bool
-
-	// Logger, such as an hclog.Logger, gets a debug line for each failed attempt of a call.
-	//
-	// Deprecated: Use the errors of calls, and MemberConfig.OnRejoin.
-	Logger debugLogger
 }
 
 // ErrNoServers means that neither Config nor the environment nor a login names a server.
@@ -110,7 +105,6 @@ type Client struct {
 	servers    *servers
 	identity   *identity
 	dial       dialFunc
-	logger     debugLogger // may be nil
 	leader     leader
 	number     atomic.Uint64 // the greatest in any answer
 	reconnect  spread
@@ -145,7 +139,7 @@ func New(cfg Config) (*Client, error) {
 		go login.keepFresh(ctx)
 	}
 	return &Client{
-		servers: set, identity: identity, dial: cfg.Dial, logger: cfg.Logger,
+		servers: set, identity: identity, dial: cfg.Dial,
 		created: time.Now(), suspended: machineSuspended, ctx: ctx, cancel: cancel,
 	}, nil
 }

@@ -91,14 +91,6 @@ type MemberConfig struct {
 	// OnAddress is called with the address of each member that this one has posted to or resolved,
 	// and again when the address changes. It must return soon and must not call Leave or Close.
 	OnAddress func(at Location)
-
-	// Deprecated: Host decides the role. A Role that contradicts it is an error.
-	Role musterv1.Role
-	// Deprecated: Every host gets a number. For other members it is an error.
-	AssignRank bool
-	// Deprecated: Use Pass, or leave World empty. With the value of MUSTER_INCARNATION, the member
-	// takes its pass from MUSTER_TOKEN.
-	Incarnation uint64
 }
 
 // handlers returns Actors by their parsed names.
@@ -160,7 +152,7 @@ func (cfg MemberConfig) withDefaults() (MemberConfig, error) {
 		}
 		cfg.Key, cfg.Machine = cmp.Or(cfg.Key, machine), cmp.Or(cfg.Machine, machine)
 	}
-	return cfg.applyDeprecated()
+	return cfg, nil
 }
 
 // fromEnvironment fills in the variables that a host sets for its programs.

@@ -84,8 +84,6 @@ type Undeliverable struct {
 	// MayHaveArrived reports that a copy was sent whose outcome is unknown. If false, no handler has
 	// received the message, and none will.
 	MayHaveArrived bool
-	// Deprecated: Use Detail, which has the same text.
-	Why string
 }
 
 // Error implements error.

@@ -167,7 +167,7 @@ func (b *postbox) expire(p *Posted) {
 
 func (b *postbox) undeliverable(p *Posted) *Undeliverable {
 	q := b.queue(p)
-	return &Undeliverable{To: refOf(p.to).String(), Reason: q.reason, Detail: q.detail, Why: q.detail, MayHaveArrived: p.sends > p.receipts}
+	return &Undeliverable{To: refOf(p.to).String(), Reason: q.reason, Detail: q.detail, MayHaveArrived: p.sends > p.receipts}
 }
 
 // settle ends a message and schedules the next one to the same receiver.
