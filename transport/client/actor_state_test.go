@@ -8,8 +8,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A state comes before pending changes, once however often the member rejoins. Older rules would
-// take it for a change, so it is dropped there.
+// A state comes before pending changes, once however often the member rejoins.
 func TestRestateActors(t *testing.T) {
 	m := &Member{}
 	m.restateActors()
@@ -20,16 +19,15 @@ func TestRestateActors(t *testing.T) {
 	require.True(t, m.addActorChange(actorChange{actor: &musterv1.FailedActor{Actor: "second"}}))
 	m.restateActors()
 	m.restateActors()
-	m.actors.rejectUnsupported(7)
 	require.Len(t, m.actors.pending, 2)
-	changes, _ := m.actors.next()
+	changes, through := m.actors.next()
 	_, reports := reportsOf(nil, changes)
 	require.Len(t, reports, 1)
 	require.True(t, reports[0].ListsAllFailed)
 	require.Equal(t, "first", reports[0].FailedActors[0].Actor)
 
-	m.actors.rejectUnsupported(6)
-	changes, through := m.actors.next()
+	m.actors.acknowledge(through)
+	changes, through = m.actors.next()
 	require.Equal(t, "second", changes[0].actor.Actor)
 	require.Equal(t, m.actors.added, through)
 }

@@ -7,8 +7,6 @@ import (
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/rpcstatus"
-	"muster/transport/version"
 )
 
 // A member repeats each failure and each recovery of an actor until the leader acknowledges it.
@@ -25,8 +23,7 @@ const maxActorChanges = 64
 
 // ReportFailure reports that an actor of this member, "name" or "name[pid]", has failed. The member
 // is then unhealthy until [Member.ReportRecovery], or until another member takes its rank. A world
-// that stays unhealthy is evicted after its eviction timeout. Under rules before version 7, the
-// cluster may also forget the failure when the member joins again.
+// that stays unhealthy is evicted after its eviction timeout.
 //
 // ReportFailure sends the first KiB of the cause and does not wait for an answer. It returns an
 // error if the name is malformed, or if 64 reports are pending because no leader answers.
@@ -40,7 +37,7 @@ func (m *Member) ReportFailure(actor string, cause error) error {
 // member have been in a failed state at the same time.
 //
 // ReportRecovery waits until the cluster has committed the report. If ctx ends first, the member
-// keeps trying. The error has REASON_UNSUPPORTED if the cluster's rules are older than version 6.
+// keeps trying.
 func (m *Member) ReportRecovery(ctx context.Context, actor string) error {
 	return m.reportRecovery(ctx, nil, m.procID(), actor)
 }
@@ -62,16 +59,13 @@ func (m *Member) reportRecovery(ctx context.Context, rank *Rank, proc id.ProcID,
 	if err != nil {
 		return fmt.Errorf("report recovery: %w", err)
 	}
-	change := actorChange{rank: rank, actor: &musterv1.FailedActor{Actor: recovered.Actor, Pid: recovered.PID}, recovered: make(chan error, 1)}
+	change := actorChange{rank: rank, actor: &musterv1.FailedActor{Actor: recovered.Actor, Pid: recovered.PID}, recovered: make(chan struct{})}
 	if !m.addActorChange(change) {
 		return fmt.Errorf("report recovery of %s: %d reports are pending already", recovered, maxActorChanges)
 	}
 	const op = "report recovery"
 	select {
-	case err := <-change.recovered:
-		if err != nil {
-			return &Error{Op: op, Refusal: rpcstatus.Refusal(err), causes: []error{err}}
-		}
+	case <-change.recovered:
 		return nil
 	case <-m.done:
 		return &Error{Op: op, OutcomeUnknown: true, causes: []error{errors.New("the member has ended")}}
@@ -104,8 +98,8 @@ type actorChanges struct {
 type actorChange struct {
 	rank      *Rank // that a host runs; nil for an actor of the member itself
 	actor     *musterv1.FailedActor
-	recovered chan error  // receives the outcome of a recovery; nil for a failure
-	state     *actorState // set instead of actor
+	recovered chan struct{} // closed when a recovery is acknowledged; nil for a failure
+	state     *actorState   // set instead of actor
 }
 
 func (c actorChange) isRecovery() bool { return c.recovered != nil }
@@ -118,16 +112,6 @@ func (c actorChange) size() int {
 		return min(max(len(c.state.failed), 1), maxActorChanges)
 	}
 	return 1
-}
-
-// requiredRules returns the oldest version of the rules that does not ignore the change.
-func (c actorChange) requiredRules() uint32 {
-	report := &musterv1.ProcReport{ListsAllFailed: c.isState()}
-	if c.isRecovery() {
-		report.RecoveredActors = []*musterv1.FailedActor{c.actor}
-	}
-	needed, _ := version.Needed(report)
-	return needed
 }
 
 // settled returns the number of changes that are no longer pending.
@@ -151,29 +135,12 @@ func (a *actorChanges) next() (changes []actorChange, through uint64) {
 // acknowledge drops the changes that were added first, up to the given count.
 func (a *actorChanges) acknowledge(count uint64) {
 	for a.settled() < count {
-		a.remember(a.pending[0])
-		a.settleFirst(nil)
-	}
-}
-
-func (a *actorChanges) settleFirst(err error) {
-	if first := a.pending[0]; first.isRecovery() {
-		first.recovered <- err
-	}
-	a.pending = a.pending[1:]
-}
-
-// rejectUnsupported drops the next states and fails the next recoveries, if the rules in force
-// would ignore them.
-func (a *actorChanges) rejectUnsupported(rules uint32) {
-	rules = max(rules, 1) // old servers do not announce their version
-	for len(a.pending) > 0 {
-		needed := a.pending[0].requiredRules()
-		if rules >= needed {
-			return
+		first := a.pending[0]
+		a.remember(first)
+		if first.isRecovery() {
+			close(first.recovered)
 		}
-		a.settleFirst(rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED,
-			"this requires rules of version %d; see 'muster cluster upgrade-check'", needed))
+		a.pending = a.pending[1:]
 	}
 }
 

@@ -5,23 +5,21 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	musterv1 "muster/proto/muster/v1"
 )
 
-// joinRecorded joins a leader that follows the given rules, and records the detailed reports. The
-// first session breaks at its first recovery.
-func joinRecorded(t *testing.T, rules uint32, reports *timeline) *Member {
+// joinRecorded joins a leader, and records the detailed reports. The first session breaks at its
+// first recovery.
+func joinRecorded(t *testing.T, reports *timeline) *Member {
 	f := newFakes(t, "n1")
 	f.nodes["n1"].admit(501)
 	f.lead("n1", 100, 2, "n1")
 	broken := make(chan struct{}, 1)
 	broken <- struct{}{}
 	f.nodes["n1"].session = func(s *fakeSession) error {
-		s.rules = rules
 		return s.serve(100, 2, func(message *musterv1.SessionRequest) error {
 			for _, r := range message.GetReport().GetReports() {
 				reports.add("%d failed, %d recovered, ended %t", len(r.GetFailedActors()), len(r.GetRecoveredActors()), r.GetHealth() != 0)
@@ -40,7 +38,7 @@ func joinRecorded(t *testing.T, rules uint32, reports *timeline) *Member {
 func TestMember_ReportRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reports timeline
-		m := joinRecorded(t, 6, &reports)
+		m := joinRecorded(t, &reports)
 		require.ErrorContains(t, m.ReportRecovery(t.Context(), "trainer["), "report recovery")
 
 		over, cancel := context.WithCancel(t.Context())
@@ -66,22 +64,6 @@ func TestMember_ReportRecovery(t *testing.T) {
 		require.Contains(t, all[len(all)-1], "ended true")
 		require.ErrorContains(t, m.ReportRecovery(t.Context(), "trainer"), "the member has ended")
 	})
-}
-
-// Older servers would drop a recovery silently. It must not hold up later reports either.
-func TestMember_ReportRecoveryUnderOlderRules(t *testing.T) {
-	for _, rules := range []uint32{0, 5} {
-		synctest.Test(t, func(t *testing.T) {
-			var reports timeline
-			m := joinRecorded(t, rules, &reports)
-			require.NoError(t, m.ReportFailure("trainer", errors.New("nan")))
-			err := m.ReportRecovery(t.Context(), "trainer")
-			require.Equal(t, musterv1.Reason_REASON_UNSUPPORTED, RefusalOf(err).GetReason())
-			require.NoError(t, m.ReportFailure("loader", errors.New("eof")))
-			time.Sleep(time.Second)
-			require.Equal(t, []string{"1 failed, 0 recovered, ended false", "1 failed, 0 recovered, ended false"}, reports.all())
-		})
-	}
 }
 
 func TestRanksOf(t *testing.T) {

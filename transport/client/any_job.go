@@ -96,7 +96,7 @@ func (c *Cluster) RepeatJob(ctx context.Context, found *musterv1.FindJobResponse
 }
 
 // RepeatJobWithLogins is RepeatJob with new logins for the registries of the job's images. They
-// have no effect on the job of another owner, or under rules before version 5.
+// have no effect on the job of another owner.
 func (c *Cluster) RepeatJobWithLogins(
 	ctx context.Context, found *musterv1.FindJobResponse, logins []*musterv1.ImageLogin,
 ) (Repeated, error) {

@@ -7,7 +7,6 @@ import (
 	"io"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	musterv1 "muster/proto/muster/v1"
@@ -18,7 +17,7 @@ import (
 // leader, and calls noted once that has the request.
 //
 // A request that holds the lease then returns only when ctx ends, or the call breaks. In that case
-// call again at once. An older cluster refuses with REASON_UNSUPPORTED.
+// call again at once.
 func (c *Cluster) Attend(ctx context.Context, q *musterv1.AttendRequest, noted func()) error {
 	lasting, cancel := c.client.untilClosed(ctx)
 	defer cancel()
@@ -57,15 +56,8 @@ func callAttend(lasting, attempt context.Context, conn grpc.ClientConnInterface,
 		return nil, fmt.Errorf("%w: %w", errNotConnected, err)
 	}
 	_, err = stream.Recv()
-	switch refusal := rpcstatus.Refusal(err); {
-	case refusal.GetReason() == musterv1.Reason_REASON_FULL: // other leases may last for days
+	if rpcstatus.Refusal(err).GetReason() == musterv1.Reason_REASON_FULL { // other leases may last for days
 		return nil, &final{err: err}
-	case refusal == nil && status.Code(err) == codes.Unimplemented:
-		return nil, errOlderServer()
 	}
 	return stream, err
-}
-
-func errOlderServer() error {
-	return rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED, "the server is of an older release; see 'muster cluster upgrade-check'")
 }

@@ -206,7 +206,8 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 		return a.wait(ctx, a.pause.take())
 	case sent && !rpcstatus.Transient(err),
 		reason == musterv1.Reason_REASON_UNKNOWN_CALLER,
-		reason == musterv1.Reason_REASON_NOT_ALLOWED:
+		reason == musterv1.Reason_REASON_NOT_ALLOWED,
+		reason == musterv1.Reason_REASON_UNSUPPORTED:
 		earlierUnknown := a.unknown && !coversEarlierAttempts(reason)
 		a.unknown = unknown || earlierUnknown
 		return a.error(nil)

@@ -130,7 +130,7 @@ func (c *Cluster) ReleaseAlarm(ctx context.Context, req *musterv1.ReleaseAlarmRe
 
 // ScheduleHost cordons, drains or opens a host. It does not wait for the worlds that a drain stops:
 // see WaitStop. With ByNs, it plans the drain for later. The token of a host may drain that host.
-// With Hosts, it changes either all of those hosts or none, which requires rules of version 7.
+// With Hosts, it changes either all of those hosts or none.
 func (c *Cluster) ScheduleHost(ctx context.Context, req *musterv1.ScheduleHostRequest) (*musterv1.ScheduleHostResponse, error) {
 	req = proto.CloneOf(req)
 	return write(ctx, c, "schedule host", &req.Meta, rpc(newSystem, systemService.ScheduleHost, req))

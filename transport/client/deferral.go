@@ -9,7 +9,7 @@ import (
 )
 
 // Defer holds or releases a job or some of its tasks, changes their begin time, or removes the
-// dependencies of the job. It needs rules of version 7.
+// dependencies of the job.
 func (c *Cluster) Defer(ctx context.Context, req *musterv1.DeferRequest) (*musterv1.DeferResponse, error) {
 	req = proto.CloneOf(req)
 	return write(ctx, c, "hold, release or delay", &req.Meta, rpc(newSystem, systemService.Defer, req))

@@ -58,6 +58,10 @@
 // each context a deadline. A failed call returns an [*Error]. [RefusalOf] returns the reason that
 // the server gave, and [OutcomeUnknown] reports whether the request may have been applied anyway.
 //
+// The servers must run v1.6.0 or later, with its rules activated. With an older cluster, calls fail
+// with REASON_UNSUPPORTED and a message that says what to upgrade, and members keep retrying. Only
+// logins, the status, backups, and changes of the servers or their leader work with every release.
+//
 // Everything exported is safe for concurrent use unless its comment says otherwise.
 //
 // # Testing
@@ -108,6 +112,7 @@
 //	leader.go, successor.go          the search for the leader
 //	call.go, delay.go                retries of calls, and their pauses
 //	version.go, text.go              checks before a request is sent
+//	version_refusal.go               what a cluster with older rules needs
 //	archive.go, transfer.go          uploads and downloads
 //	exec_stream.go                   the stream of a command that can resume
 //	join.go, member.go               how a member joins, joins again and leaves

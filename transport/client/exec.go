@@ -34,8 +34,8 @@ var ErrExecEnded = errors.New("the exec has ended")
 // while others send input.
 //
 // It goes on after a change of the leader, a reload of the agent, or up to a minute without a
-// network, unless the cluster or a host is of an older release. With ExecStart.Lease it waits for a
-// leader without a limit, and lasts as long as that lease: see Cluster.Attend.
+// network, unless it has ExecStart.Launch or a host cannot resume commands. With ExecStart.Lease it
+// waits for a leader without a limit, and lasts as long as that lease: see Cluster.Attend.
 type Exec struct {
 	resuming *resumingExec // if it is not nil, the other fields are unused
 
@@ -103,11 +103,9 @@ func (c *Client) callExec(ctx context.Context, conn grpc.ClientConnInterface, q 
 		return nil, &final{err: err}
 	}
 	accepted, err := stream.Recv()
-	switch refusal := rpcstatus.Refusal(err); {
-	case refusal.GetReason() == musterv1.Reason_REASON_FULL && q.GetResume() == nil: // other commands may run for days
+	isFull := rpcstatus.Refusal(err).GetReason() == musterv1.Reason_REASON_FULL
+	if isFull && q.GetResume() == nil { // other commands may run for days
 		return nil, &final{err: err}
-	case refusal == nil && status.Code(err) == codes.Unimplemented:
-		return nil, errOlderServer()
 	}
 	return &execCall{stream, cancel, accepted.GetGeneration()}, err
 }

@@ -191,7 +191,7 @@ func (s *execStream) inputRoom() int {
 }
 
 // needsResend reports whether the reader is about to reach data that was dropped. The host then
-// calls the leader anew, upon which callers of every release send again what is not consumed.
+// calls the leader anew, upon which callers send again what is not consumed.
 func (s *execStream) needsResend() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -19,6 +19,7 @@ import (
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/raftnode/raftnodetest"
 	"muster/transport/rpcstatus"
+	"muster/transport/version"
 )
 
 // fakes is a network of fake nodes in this process. Their answers are function fields. Calls whose
@@ -162,7 +163,7 @@ func (n *fakeNode) FindLeader(ctx context.Context, _ *musterv1.FindLeaderRequest
 	if delay := time.Duration(n.delayNs.Load()); delay > 0 && sleep(ctx, delay) != nil {
 		return nil, ctx.Err()
 	}
-	return &musterv1.FindLeaderResponse{Leader: n.known()}, nil
+	return &musterv1.FindLeaderResponse{Leader: n.known(), MachineVersion: version.Current}, nil
 }
 
 func (n *fakeNode) RejoinNode(_ context.Context, req *musterv1.RejoinNodeRequest) (*musterv1.RejoinNodeResponse, error) {
@@ -191,7 +192,6 @@ type fakeSession struct {
 	musterv1grpc.MemberService_SessionServer
 	// received is closed at the end of the stream.
 	received chan *musterv1.SessionRequest
-	rules    uint32 // for the welcome
 }
 
 func (n *fakeNode) Session(stream musterv1grpc.MemberService_SessionServer) error {
@@ -215,7 +215,7 @@ func (n *fakeNode) Session(stream musterv1grpc.MemberService_SessionServer) erro
 
 func (s *fakeSession) welcome(epoch, term, number uint64) error {
 	return s.Send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{
-		Welcome: &musterv1.Welcome{Epoch: epoch, RaftTerm: term, Number: number, MachineVersion: s.rules},
+		Welcome: &musterv1.Welcome{Epoch: epoch, RaftTerm: term, Number: number, MachineVersion: version.Current},
 	}})
 }
 

@@ -6,7 +6,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/version"
 )
 
 // ForecastJob returns when a job would start if the caller submitted it now. It creates nothing,
@@ -33,15 +32,4 @@ func removeSecrets(spec *musterv1.WorldSpec) {
 		spec.Exec.Secrets = nil
 		spec.Exec.Script = "" // the script is part of the environment
 	}
-}
-
-// dropForecast turns a read that asks for forecasts into a plain read, unless some rules have
-// forecasts. It reports whether it has changed the request.
-func dropForecast(asks *bool, rules uint32) (dropped bool) {
-	since, _ := version.Needed(&musterv1.QueueRequest{Forecast: true})
-	dropped = *asks && rules < since
-	if dropped {
-		*asks = false
-	}
-	return dropped
 }

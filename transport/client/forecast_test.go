@@ -9,27 +9,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 )
-
-func TestDropUnasked_ReadsWithoutForecastsUnderOlderRules(t *testing.T) {
-	for _, read := range []interface {
-		proto.Message
-		GetForecast() bool
-	}{
-		&musterv1.QueueRequest{Forecast: true}, &musterv1.ListJobsRequest{Forecast: true}, &musterv1.FindJobRequest{Forecast: true},
-		&musterv1.JobsRequest{Forecast: true}, &musterv1.ExplainRequest{Forecast: true},
-	} {
-		require.False(t, dropUnasked(read, 7))
-		require.True(t, read.GetForecast())
-		require.True(t, dropUnasked(read, 6))
-		require.False(t, read.GetForecast())
-		require.False(t, dropUnasked(read, 6))
-	}
-}
 
 // slowForecasts answers after the longest time that a leader takes for a dry run.
 type slowForecasts struct {

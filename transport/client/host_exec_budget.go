@@ -12,8 +12,8 @@ import (
 // small minimum that needs no budget. So it waits for its own reader, never for another stream.
 //
 // Output stays in the pipe of its command while the window of the stream is full. The caller gets
-// the same window for its input. An older leader does not pass that on, and a caller may ignore it.
-// The stream then drops what does not fit, and requests it again later: see execStream.needsResend.
+// the same window for its input. A caller may ignore that. The stream then drops what does not fit,
+// and requests it again later: see execStream.needsResend.
 
 const (
 	// maxCommands bounds the commands of a host.

@@ -13,8 +13,7 @@ import (
 var ErrUnfit = errors.New("the check of the host failed")
 
 // ErrUnwell says that a host cannot start a program for a reason of its own that may pass, such as
-// a full disk. The host is set aside until Member.SetUnwell is called with nil. Under rules of
-// version 1 a host of the pool is cordoned instead.
+// a full disk. The host is set aside until Member.SetUnwell is called with nil.
 var ErrUnwell = errors.New("the host cannot start programs")
 
 // ErrNoUser says that a host cannot run programs as the Unix user of a world. That world gets
@@ -78,8 +77,7 @@ func (h *hosting) refusal(r *Rank, err error) *musterv1.Exit {
 			err = fmt.Errorf("%w: the start of a private job has failed; see the log of its agent", ErrUnwell)
 		}
 		h.setUnwell(err)
-		// Version 1 knows only Unfit, with which the world of a reserved host would wait for ever.
-		exit.Unwell, exit.Unfit = true, len(h.member.cfg.Offer.GetWorlds()) == 0
+		exit.Unwell, exit.Unfit = true, false
 	}
 	return exit
 }

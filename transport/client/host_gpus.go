@@ -19,10 +19,6 @@ import (
 const (
 	// A leader accepts that many GPUs and news in a report, and texts of that many bytes.
 	maxGPUs, maxGPUText = 128, 64
-	// gpuRules is the first version of the rules that accepts a GPUReport.
-	gpuRules = 3
-	// gpuDriverRules is the first version with the fields and the kinds of news from 400 on.
-	gpuDriverRules = 4
 	// gpuBurst is how many reports of repeated news a session sends at once. After those it sends
 	// one with each heartbeat.
 	gpuBurst = 8
@@ -41,7 +37,6 @@ type gpuLane struct {
 	// These count changes: all, up to the inventory, up to the last new topic, and committed ones.
 	seq, described, novel, committed uint64
 	incarnation                      uint64        // of the host, for which those are committed
-	rules                            uint32        // of the last session
 	flushed                          chan struct{} // closed at the next commit; may be nil
 }
 
@@ -112,9 +107,6 @@ func sendableLocality(where *musterv1.GPULocality) *musterv1.GPULocality {
 // That memory is the result of those news. Repeating them to a restored state would take a GPU out
 // that an operator has cleared since. l.mu must be held.
 func (l *gpuLane) dropRememberedNews(next []*musterv1.GPU) {
-	if l.rules < gpuDriverRules {
-		return
-	}
 	for _, g := range next {
 		hasSameMemory := func(old *musterv1.GPU) bool { return old.Device == g.Device && proto.Equal(old.Memory, g.Memory) }
 		if g.Memory == nil || slices.ContainsFunc(l.inventory, hasSameMemory) {
@@ -163,7 +155,7 @@ func (m *Member) ReportGPU(news *musterv1.GPUNews) {
 }
 
 // FlushGPUs waits until the cluster has committed all earlier calls of SetGPUs and ReportGPU, or
-// until ctx ends. Rules before version 3 commit none.
+// until ctx ends.
 func (m *Member) FlushGPUs(ctx context.Context) error {
 	if m.host == nil {
 		return nil
@@ -209,20 +201,10 @@ func (p *gpuPace) refill() { p.spent = max(p.spent-1, 0) }
 func (s *session) sendGPUs(runs []*musterv1.HeldRank) {
 	exits := slices.ContainsFunc(runs, func(r *musterv1.HeldRank) bool { return r.Exit != nil && s.runs[r.Order].GetExit() == nil })
 	l := &s.member.host.gpus
-	l.followRules(s.rules)
-	for more := s.rules >= gpuRules; more; {
+	for more := true; more; {
 		report := l.next(&s.gpus, s.member.Proc(), s.member.client.now(), exits)
 		if report == nil {
 			return
-		}
-		if s.rules < gpuDriverRules {
-			limitToFirstGPURules(report)
-		}
-		if s.rules < gpuLocalityRules {
-			omitLocalities(report)
-		}
-		if s.rules < gpuLatePartsRules {
-			omitLateParts(report)
 		}
 		seq := s.gpus.sent
 		s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Gpus{Gpus: report}}, func() {
@@ -230,69 +212,6 @@ func (s *session) sendGPUs(runs []*musterv1.HeldRank) {
 			s.member.poke()
 		})
 		more = exits && len(report.News) == maxGPUs
-	}
-}
-
-// followRules notes the rules of a session. After an upgrade of the rules, the inventory is due
-// again, since the earlier reports have lacked some of its fields.
-func (l *gpuLane) followRules(rules uint32) {
-	if rules == 0 {
-		return // The session has had no welcome yet.
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	reaches := func(version uint32) bool { return l.rules != 0 && l.rules < version && rules >= version }
-	isUpgrade := reaches(gpuDriverRules) || reaches(gpuLocalityRules) || reaches(gpuLatePartsRules)
-	if isUpgrade && len(l.inventory) > 0 {
-		l.seq++
-		l.described = l.seq
-	}
-	l.rules = rules
-}
-
-// gpuLocalityRules is the first version of the rules that accepts GPU.locality.
-const gpuLocalityRules = 6
-
-func omitLocalities(report *musterv1.GPUReport) {
-	report.Gpus = slices.Clone(report.Gpus) // the lane shares the list and its elements
-	for i, g := range report.Gpus {
-		report.Gpus[i] = proto.CloneOf(g)
-		report.Gpus[i].Locality = nil
-	}
-}
-
-// gpuLatePartsRules is the first version of the rules that knows of late fabrics and nodes.
-const gpuLatePartsRules = 7
-
-// omitLateParts reports a late fabric or node as a missing driver, which closes the GPUs too.
-func omitLateParts(report *musterv1.GPUReport) {
-	report.Gpus = slices.Clone(report.Gpus) // the lane shares the list and its elements
-	for i, g := range report.Gpus {
-		if g.Driver == musterv1.GPU_DRIVER_FABRIC_NOT_READY || g.Driver == musterv1.GPU_DRIVER_NODES_MISSING {
-			report.Gpus[i] = proto.CloneOf(g)
-			report.Gpus[i].Driver = musterv1.GPU_DRIVER_MISSING
-		}
-	}
-}
-
-// limitToFirstGPURules rewrites a report for rules of version 3. They take advice as the request
-// for a reset, and have no use for the other additions. Drain P2P is left out, since its end would
-// return a GPU that is out for another reason.
-func limitToFirstGPURules(report *musterv1.GPUReport) {
-	report.Gpus = slices.Clone(report.Gpus) // the lane shares the list and its elements
-	for i, g := range report.Gpus {
-		g = proto.CloneOf(g)
-		g.Driver, g.Split, g.Memory = musterv1.GPU_DRIVER_UNSPECIFIED, false, nil
-		report.Gpus[i] = g
-	}
-	for _, n := range report.News {
-		switch n.Kind {
-		case musterv1.GPUNews_KIND_ADVISES_RESET:
-			n.Kind = musterv1.GPUNews_KIND_NEEDS_RESET
-		case musterv1.GPUNews_KIND_DRAINS_P2P, musterv1.GPUNews_KIND_DRAINED_P2P,
-			musterv1.GPUNews_KIND_NO_DRIVER, musterv1.GPUNews_KIND_SELF_RESET:
-			n.Kind = musterv1.GPUNews_KIND_UNSPECIFIED // which has no effect
-		}
 	}
 }
 

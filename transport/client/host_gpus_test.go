@@ -10,16 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/version"
 )
 
 // floodGPU reports one Xid 10,000 times within a second, then another one, and then an exit.
-func floodGPU(t *testing.T, rules uint32) (reports int32, heard []string) {
+func floodGPU(t *testing.T) (reports int32, heard []string) {
 	var count atomic.Int32
 	line := &timeline{}
 	r := newRecorder(line)
 	serve := func(s *fakeSession) error {
-		s.rules = rules
 		return s.serve(100, 2, func(m *musterv1.SessionRequest) error {
 			record(line, m)
 			for _, n := range m.GetGpus().GetNews() {
@@ -47,20 +45,14 @@ func floodGPU(t *testing.T, rules uint32) (reports int32, heard []string) {
 }
 
 func TestReportGPU_AFloodCostsFewReports(t *testing.T) {
-	reports, heard := floodGPU(t, gpuRules)
+	reports, heard := floodGPU(t)
 	require.LessOrEqual(t, reports, int32(3*gpuBurst))
 	require.Contains(t, heard, "xid 2")
 	require.Less(t, slices.Index(heard, "xid 2"), slices.Index(heard, "exited 700: 1 0"))
 }
 
-func TestReportGPU_OlderRulesGetNothing(t *testing.T) {
-	reports, heard := floodGPU(t, gpuRules-1)
-	require.Zero(t, reports)
-	require.Contains(t, heard, "exited 700: 1 0")
-}
-
 func TestGPULane_AMemoryReplacesCommittedNews(t *testing.T) {
-	l := &gpuLane{rules: gpuDriverRules, committed: 2, news: map[gpuTopic]gpuNews{
+	l := &gpuLane{committed: 2, news: map[gpuTopic]gpuNews{
 		{device: "0", xid: 48}: {GPUNews: &musterv1.GPUNews{Seq: 1}},
 		{device: "1", xid: 48}: {GPUNews: &musterv1.GPUNews{Seq: 2}},
 		{device: "0", xid: 79}: {GPUNews: &musterv1.GPUNews{Seq: 3}},
@@ -68,22 +60,6 @@ func TestGPULane_AMemoryReplacesCommittedNews(t *testing.T) {
 	l.dropRememberedNews([]*musterv1.GPU{{Device: "0", Memory: &musterv1.GPUMemory{Faults: 1}}, {Device: "1"}})
 	require.Len(t, l.news, 2)
 	require.NotContains(t, l.news, gpuTopic{device: "0", xid: 48})
-}
-
-func TestGPULane_NewFieldsAwaitTheirRules(t *testing.T) {
-	l := &gpuLane{rules: gpuRules, seq: 2, described: 1, news: map[gpuTopic]gpuNews{
-		{}: {GPUNews: &musterv1.GPUNews{Seq: 2, Kind: musterv1.GPUNews_KIND_ADVISES_RESET}},
-	}}
-	l.inventory = []*musterv1.GPU{{Driver: musterv1.GPU_DRIVER_MISSING, Split: true, Memory: &musterv1.GPUMemory{}}}
-	report := l.next(&gpuPace{}, nil, time.Now(), false)
-	limitToFirstGPURules(report)
-	needed, field := version.Needed(report)
-	require.LessOrEqual(t, needed, uint32(gpuRules), field)
-	require.Equal(t, musterv1.GPUNews_KIND_NEEDS_RESET, report.News[0].Kind)
-
-	l.commit(2)
-	l.followRules(gpuDriverRules)
-	require.True(t, l.next(&gpuPace{}, nil, time.Now(), false).GetGpus()[0].Split)
 }
 
 // The cluster holds back the ranks of a host until it has a report.
@@ -100,7 +76,7 @@ func TestSetGPUs_AnEmptyInventoryIsSentAfterEachJoin(t *testing.T) {
 	}
 }
 
-func TestSetGPUs_KeepsEachFieldUnderTheNewestRules(t *testing.T) {
+func TestSetGPUs_KeepsEachField(t *testing.T) {
 	gpu := &musterv1.GPU{
 		Device: "0", Uuid: "u", PciAddress: "p", Model: "m", Outsider: "o", Avoided: true, Split: true,
 		Driver: musterv1.GPU_DRIVER_FABRIC_NOT_READY, Memory: &musterv1.GPUMemory{Faults: 1},
@@ -110,9 +86,4 @@ func TestSetGPUs_KeepsEachFieldUnderTheNewestRules(t *testing.T) {
 	m.SetGPUs("boot", []*musterv1.GPU{gpu})
 	report := m.host.gpus.next(&gpuPace{}, nil, time.Now(), false)
 	require.True(t, proto.Equal(gpu, report.Gpus[0]), "%v", report)
-
-	omitLateParts(report)
-	needed, field := version.Needed(report)
-	require.Less(t, needed, uint32(gpuLatePartsRules), field)
-	require.Equal(t, musterv1.GPU_DRIVER_MISSING, report.Gpus[0].Driver)
 }

@@ -47,8 +47,8 @@ func (h *hosting) checkLease() (end time.Time, valid bool) {
 // mayStart reports whether a run that waits may start now, and sets its deadline. h.mu must be
 // held.
 //
-// Under rules of version 1, the cluster withdraws an unconfirmed order without a stop. So the time
-// that an order has spent in the queue counts, even if the lease was renewed meanwhile.
+// The time that an order has spent in the queue counts, even if the lease was renewed meanwhile.
+// Otherwise a hanging disk could delay a start by two leases.
 func (h *hosting) mayStart(r *Rank) (may bool) {
 	if !r.waits() || r.unconfirmed || r.unchecked || r.awaitsRelease() {
 		return false

@@ -24,7 +24,7 @@ const maxQueries = 16
 
 var (
 	errTailsDropped = errors.New("the leader receives too much output")
-	errNoFates      = errors.New("query the fates of logs: the leader has sent none; it may be of an older release")
+	errNoFates      = errors.New("query the fates of logs: the leader has sent none")
 )
 
 // outputLane holds the tails that wait for a session. The zero value is ready for use.
@@ -81,8 +81,8 @@ func (m *Member) SendTails(ctx context.Context, tails []*musterv1.Excerpt) error
 	return err
 }
 
-// LogFates returns what has become of at most 512 worlds whose logs a host has. It fails if the
-// leader is of an older release. It must not be called concurrently with itself or SendTails.
+// LogFates returns what has become of at most 512 worlds whose logs a host has. It must not be
+// called concurrently with itself or SendTails.
 func (m *Member) LogFates(ctx context.Context, worlds []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {
 	if m.host == nil {
 		return nil, errors.New("query the fates of logs: the member is not a host")
@@ -182,11 +182,6 @@ func (s *session) sendOutput() {
 }
 
 func (s *session) sendHostOutput(o *musterv1.HostOutput) {
-	// An older leader would take a run with an empty tail for the latest one with output.
-	const tailsMayBeEmpty = 4
-	if s.rules < tailsMayBeEmpty {
-		o.Tails = slices.DeleteFunc(slices.Clone(o.Tails), func(e *musterv1.Excerpt) bool { return e.GetSize() == 0 })
-	}
 	o.Host, o.NowUnixMs = s.member.Proc(), time.Now().UnixMilli()
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Output{Output: o}})
 }

@@ -35,15 +35,8 @@ type Progress struct {
 	// FirstStepAt is when the host saw it.
 	FirstStepAt time.Time
 	// NearsTimeout means that the program waits in a collective which PyTorch will soon give up.
-	// Rules before version 5 do not get it.
 	NearsTimeout bool
 }
-
-// timesRules is the first version of the rules that accepts RankProgress.Times.
-const timesRules = 4
-
-// nearsTimeoutRules is the first version of the rules that accepts RankProgress.NearsTimeout.
-const nearsTimeoutRules = 5
 
 // times returns the facts for the account of the job's time; nil if there are none.
 func (p *Progress) times() *musterv1.RunTimes {
@@ -55,18 +48,6 @@ func (p *Progress) times() *musterv1.RunTimes {
 		times.SteppingMs = uint64(max(0, p.Since.Sub(p.FirstStepAt).Milliseconds()))
 	}
 	return times
-}
-
-// limitProgressTo removes from a report what some rules lack.
-func limitProgressTo(rules uint32, report *musterv1.ProgressReport) {
-	for _, rank := range report.Ranks {
-		if rules < timesRules {
-			rank.Times = nil
-		}
-		if rules < nearsTimeoutRules {
-			rank.NearsTimeout = false
-		}
-	}
 }
 
 // maxUnreadable is what a leader accepts of Progress.Unreadable, in bytes.
@@ -170,7 +151,6 @@ func (s *session) sendProgress(due bool) {
 	s.progress, s.progressing = now, true
 	for i, report := range reports {
 		last := i == len(reports)-1
-		limitProgressTo(s.rules, report)
 		s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Progress{Progress: report}}, func() { s.progressing = !last })
 	}
 }

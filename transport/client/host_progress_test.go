@@ -84,33 +84,19 @@ func TestRank_UrgentProgress(t *testing.T) {
 	}
 }
 
-func TestHosting_SendsTimesOnlyToRulesThatKnowThem(t *testing.T) {
-	for rules, want := range map[uint32]string{
-		3: "progress [700 step=9 stalled=false]",
-		4: "progress [700 step=9 stalled=false] saving=1000 first=2 stepping=60000",
-	} {
-		var heard timeline
-		r := newRecorder(&heard)
-		session := func(s *fakeSession) error {
-			s.rules = rules
-			return orders(&heard, spawn(700, 0, 7))(s)
-		}
-		hosted(t, r, []func(*fakeSession) error{session}, func() {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.ranks[700].ReportProgress(Progress{
-				Step: 9, Since: time.Now(), Saving: time.Second, FirstStep: 2, FirstStepAt: time.Now().Add(-time.Minute),
-			})
+func TestHosting_SendsTimes(t *testing.T) {
+	var heard timeline
+	r := newRecorder(&heard)
+	hosted(t, r, []func(*fakeSession) error{orders(&heard, spawn(700, 0, 7))}, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.ranks[700].ReportProgress(Progress{
+			Step: 9, Since: time.Now(), Saving: time.Second, FirstStep: 2, FirstStepAt: time.Now().Add(-time.Minute),
 		})
-		require.Contains(t, heard.all(), want)
-	}
+	})
+	require.Contains(t, heard.all(), "progress [700 step=9 stalled=false] saving=1000 first=2 stepping=60000")
 }
 
-func TestProgress_ANearTimeoutIsUrgentAndNeedsItsRules(t *testing.T) {
+func TestProgress_ANearTimeoutIsUrgent(t *testing.T) {
 	require.True(t, new(Rank).isUrgent(&Progress{NearsTimeout: true}, &Progress{}))
-	report := &musterv1.ProgressReport{Ranks: []*musterv1.RankProgress{{NearsTimeout: true}}}
-	limitProgressTo(5, report)
-	require.True(t, report.Ranks[0].NearsTimeout)
-	limitProgressTo(4, report)
-	require.False(t, report.Ranks[0].NearsTimeout)
 }

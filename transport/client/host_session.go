@@ -14,9 +14,8 @@ import (
 // This file has the parts of a session that only a host uses: its address, signals, starts, exits
 // and samples of usage.
 
-// SetHostAddress replaces the MemberConfig.Address of a host, whose ranks go on. A cluster with
-// rules of version 1 keeps the earlier address until its rules move, or the host joins again. The
-// call does not block, and has no effect on other members.
+// SetHostAddress replaces the MemberConfig.Address of a host, whose ranks go on. The call does not
+// block, and has no effect on other members.
 func (m *Member) SetHostAddress(address string) error {
 	if err := id.Address(address).Validate(); err != nil {
 		return fmt.Errorf("set the address: %w", err)
@@ -100,21 +99,4 @@ func (s *session) setRuns(runs []*musterv1.HeldRank) {
 	for _, r := range runs {
 		s.runs[r.GetOrder()] = r
 	}
-}
-
-// usageUnder leaves out of a host's sample what the rules of its cluster lack.
-func usageUnder(rules uint32, usage *musterv1.HostUsage) *musterv1.HostUsage {
-	const samplesHaveHangsAndGPUs, samplesHaveImages = 3, 4
-	if rules >= samplesHaveImages || usage == nil {
-		return usage
-	}
-	usage = proto.CloneOf(usage)
-	usage.Pulls, usage.NoImages = nil, ""
-	if rules >= samplesHaveHangsAndGPUs {
-		return usage
-	}
-	for _, w := range usage.GetWorlds() {
-		w.Hangs, w.Gpus = nil, nil
-	}
-	return usage
 }

@@ -124,8 +124,7 @@ func TestHosting_AsksAgainForAnOrderThatHasOutlastedItsLease(t *testing.T) {
 	require.Regexp(t, "hello highest=700.*spawn 700", strings.Join(acceptSlowly(t, time.Minute), "; "))
 }
 
-// Under rules of version 1, the cluster may have withdrawn the order without a stop. So the delays
-// before and after Spawn must not get one lease each.
+// The delays before and after Spawn must not get one lease each.
 func TestHosting_StartsWithinTheLeaseInWhichTheOrderArrived(t *testing.T) {
 	const acceptTakes = testLease * 7 / 10
 	synctest.Test(t, func(t *testing.T) {

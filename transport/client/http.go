@@ -12,8 +12,6 @@ import (
 // https://10.0.0.1:7380/metrics. It verifies the server and presents the client's credential as
 // other calls do, whatever the URL's scheme. It opens a connection for each request, and does not
 // retry.
-//
-// Servers before v1.5.0 treat a client that has only the cluster's secret as a stranger.
 func (c *Client) HTTPTransport() http.RoundTripper { return httpTransport{c} }
 
 type httpTransport struct{ client *Client }

@@ -296,13 +296,13 @@ func (dialled) ClientHandshake(_ context.Context, _ string, conn net.Conn) (net.
 
 func (d dialled) Clone() credentials.TransportCredentials { return d }
 
-// options returns the options of connections whose dialer calls dial.
-func (i *identity) options(dial dialFunc) []grpc.DialOption {
-	options := []grpc.DialOption{grpc.WithTransportCredentials(dialled{insecure.NewCredentials()}), grpc.WithContextDialer(dial), textOption}
+// options returns the options of connections whose dialer calls identity.dial.
+func (i *identity) options() []grpc.DialOption {
+	options := []grpc.DialOption{grpc.WithTransportCredentials(dialled{insecure.NewCredentials()}), textOption}
 	if i.tls.Keys == nil {
 		options = append(options, grpc.WithPerRPCCredentials(i))
 	}
-	return append(options, versionOptions...)
+	return options
 }
 
 // NewConn returns a gRPC connection to one server with the credential of cfg, for calls without
@@ -314,7 +314,7 @@ func (cfg Config) NewConn(address string, options ...grpc.DialOption) (*grpc.Cli
 		return nil, err
 	}
 	dial := func(ctx context.Context, address string) (net.Conn, error) { return i.dial(ctx, cfg.Dial, address) }
-	return grpc.NewClient("passthrough:///"+address, append(i.options(dial), options...)...)
+	return newGuardedConn(address, dial, nil, append(i.options(), options...))
 }
 
 // SecretFile returns the file of the secret that is the client's credential; empty if it has

@@ -92,7 +92,7 @@ func (c *Cluster) Understands(ctx context.Context, request proto.Message) (bool,
 		return false, err
 	}
 	needed, _ := version.Needed(request)
-	return max(found.GetMachineVersion(), 1) >= needed, nil
+	return found.GetMachineVersion() >= needed, nil
 }
 
 // FindJob returns the job of a name or a number, and the task or replica if the name means one.

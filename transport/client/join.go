@@ -45,8 +45,7 @@ type MemberConfig struct {
 	// applies only to the first join, not to later ones of the same member.
 	TakeOver bool
 	// Rename lets a host with Resumed keep its ranks if the cluster knows its Key under another
-	// Machine. Set it only if the key cannot be a copy from another machine. It needs rules of
-	// version 2.
+	// Machine. Set it only if the key cannot be a copy from another machine.
 	Rename bool
 	// Handler stops the program when the cluster orders it. By default a stop order ends the member
 	// with a *Stopped error.
@@ -57,8 +56,7 @@ type MemberConfig struct {
 	// program only if Offer.Worlds names that world.
 	Offer *musterv1.HostSpec
 	// FormerGPUs is the number of devices that the previous agent of this machine offered. If Offer
-	// has fewer, the cluster raises an alarm. It applies only to the first join, and rules before
-	// version 7 ignore it.
+	// has fewer, the cluster raises an alarm. It applies only to the first join.
 	FormerGPUs int
 	// Check checks a host after HostHandler.Accept and before the rank is started; nil = none. It is
 	// called on a goroutine of its own, so it holds up no other order. Its error counts as one of
@@ -211,10 +209,6 @@ func (c *Client) Join(ctx context.Context, cfg MemberConfig) (*Member, error) {
 		req.FormerGpus = uint32(cfg.FormerGPUs)
 	}
 	first, err := c.join(ctx, call{op: "join"}, req)
-	if req.FormerGpus != 0 && RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
-		req.FormerGpus = 0
-		first, err = c.join(ctx, call{op: "join"}, req)
-	}
 	if err != nil {
 		c.members.Done()
 		return nil, err

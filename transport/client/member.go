@@ -149,7 +149,7 @@ func (m *Member) Err() error {
 
 // Refused returns why servers last refused the member, or why the member did not trust them. It is
 // nil again once a leader has acknowledged a report. The member keeps retrying, since the cause may
-// pass, for example with a restore. An election or a server that is down is no refusal.
+// pass, for example with a restore or an upgrade. An election or a server that is down is no refusal.
 func (m *Member) Refused() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -307,6 +307,9 @@ func (m *Member) backOff(b *sessionBackoff, last sessionAttempt) error {
 	if last.welcome || failedInLargeFleet {
 		wait = max(wait, m.client.reconnectPause(m.Timeouts(), time.Until(m.Lease()), b.failures))
 	}
+	if isUnsupported(last.err) { // each attempt costs a status of all servers
+		wait = max(wait, jitter(longestLongPause))
+	}
 	return sleep(m.ctx, wait)
 }
 
@@ -364,12 +367,8 @@ func (m *Member) rejoin(expired bool) error {
 		<-m.membershipSlot
 		return nil
 	}
-	again, req := call{op: "join again", staleIsFinal: expired, onFailure: m.noteRefusal}, m.rejoinRequest()
-	now, err := m.client.join(m.ctx, again, req)
-	if req.Rename && RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED { // a state was restored to older servers
-		req.Rename = false
-		now, err = m.client.join(m.ctx, again, req)
-	}
+	again := call{op: "join again", staleIsFinal: expired, onFailure: m.noteRefusal}
+	now, err := m.client.join(m.ctx, again, m.rejoinRequest())
 	if err == nil {
 		m.setMembership(now)
 		m.restateActors()
@@ -380,8 +379,9 @@ func (m *Member) rejoin(expired bool) error {
 		// The next session brings the verdict.
 		return nil
 	}
-	if Unrecognized(err) {
-		// Sessions retry until a leader has the credential. Their hellos may still reach the log.
+	if Unrecognized(err) || isUnsupported(err) {
+		// Sessions retry until a leader has the credential, or is upgraded. Their hellos may still reach
+		// the log.
 		return sleep(m.ctx, jitter(longestLongPause))
 	}
 	if err != nil {

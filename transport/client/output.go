@@ -17,8 +17,7 @@ func (c *Cluster) Dump(ctx context.Context, req *musterv1.DumpRequest) (*musterv
 	return do(ctx, c.client, call{op: "dump", read: true, slow: true}, rpc(newSystem, systemService.Dump, req))
 }
 
-// Stats reads from hosts how fast the ranks of a world were over time, and what they used. Servers
-// of a release without curves answer with the code Unimplemented.
+// Stats reads from hosts how fast the ranks of a world were over time, and what they used.
 func (c *Cluster) Stats(ctx context.Context, req *musterv1.StatsRequest) (*musterv1.StatsResponse, error) {
 	return do(ctx, c.client, call{op: "stats", read: true, slow: true}, rpc(newSystem, systemService.Stats, req))
 }

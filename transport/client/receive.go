@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/version"
 )
 
 // handle handles a message of the leader. An error ends the session.
@@ -64,9 +65,11 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 }
 
 func (s *session) welcome(welcome *musterv1.Welcome) error {
+	if welcome.GetMachineVersion() < version.Oldest {
+		return errLost // the server was replaced since its check; the next check has the reason
+	}
 	m, c := s.member, s.member.client
 	c.observeNumber(welcome.GetNumber())
-	s.rules = welcome.GetMachineVersion()
 	leader := &musterv1.LeaderHint{
 		Node: welcome.GetNode(), Address: s.address, Epoch: welcome.GetEpoch(), RaftTerm: welcome.GetRaftTerm(),
 	}

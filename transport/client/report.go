@@ -85,11 +85,10 @@ func (s *session) report() {
 	}
 	if m.cfg.Usage != nil {
 		if usage := m.cfg.Usage(); usage != s.usage {
-			report.Usage, s.usage = usageUnder(s.rules, usage), usage
+			report.Usage, s.usage = usage, usage
 		}
 	}
 	m.mu.Lock()
-	m.actors.rejectUnsupported(s.rules)
 	changes, through := m.actors.next()
 	proc, end := m.joined.GetProc(), m.endAfter(through)
 	m.mu.Unlock()

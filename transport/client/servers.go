@@ -47,6 +47,8 @@ var errNotConnected = errors.New("cannot connect")
 // servers are the known servers, with one connection to each.
 type servers struct {
 	options    []grpc.DialOption
+	dialer     dialFunc
+	witness    atomic.Pointer[versionGuard]
 	redialMs   atomic.Uint32 // as SessionResponse.redial_within_ms
 	configured []string
 	file       string // Config.ServersFile
@@ -78,10 +80,10 @@ type server struct {
 
 func newServers(cfg Config, identity *identity) (*servers, error) {
 	s := &servers{byAddress: make(map[string]*server), configured: slices.Clone(cfg.Servers), file: cfg.ServersFile}
-	dial := func(ctx context.Context, address string) (net.Conn, error) {
+	s.dialer = func(ctx context.Context, address string) (net.Conn, error) {
 		return s.dial(ctx, identity, cfg.Dial, address)
 	}
-	s.options = append(identity.options(dial),
+	s.options = append(identity.options(),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: firstRedial, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestRedial},
 			MinConnectTimeout: handshakeTimeout,
@@ -160,7 +162,7 @@ func (s *servers) add(address string) error {
 
 // newConn returns a connection that is dialled when it is first used.
 func (s *servers) newConn(address string) (*grpc.ClientConn, error) {
-	return grpc.NewClient(scheme+address, s.options...)
+	return newGuardedConn(address, s.dialer, &s.witness, s.options)
 }
 
 func (s *servers) all() []string {

@@ -51,7 +51,6 @@ type session struct {
 	seq     uint64
 	unacked []sentReport        // in ascending order
 	usage   *musterv1.HostUsage // the last one that was sent
-	rules   uint32              // their version; 0 before the welcome, and from servers before version 3
 
 	output chan *musterv1.HostOutput // answers to queries
 	tails  uint64                    // the seq of the last tails that were sent
@@ -84,7 +83,9 @@ func (m *Member) session(ctx context.Context, address string) (welcome bool, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	hangs := time.AfterFunc(m.client.silenceLimit(), cancel) // the check of the rules may wait for the server
 	stream, err := newMembers(conn).Session(m.client.declarePace(ctx, m.Timeouts()))
+	hangs.Stop()
 	if err != nil {
 		return false, err
 	}

@@ -98,18 +98,15 @@ func (m *Member) stopped() error {
 // OrphanTimeout returns how long the member runs without reaching a leader, counted from its last
 // acknowledged report. 0 means forever. After that the Handler stops the program, and the member
 // ends with an *Orphaned error. A host does not end by itself: its owner decides. The
-// timeout follows the cluster's settings, unless the leader is from an older release.
+// timeout follows the cluster's settings.
 func (m *Member) OrphanTimeout() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.orphan
 }
 
-// adoptSettings applies the settings that a leader has sent. They are nil if the leader is old.
+// adoptSettings applies the settings that a leader has sent.
 func (m *Member) adoptSettings(settings *musterv1.MemberSettings) {
-	if settings == nil {
-		return
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.setOrphanTimeout(settings.GetOrphanNs())

@@ -12,6 +12,7 @@ import (
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/rpcstatus"
+	"muster/transport/version"
 )
 
 // silentFleet returns three nodes. n1 admits a member with that lease, announces a fleet of
@@ -29,7 +30,7 @@ func silentFleet(t *testing.T, lease time.Duration) (*fakes, *atomic.Int64) {
 		sessions.Add(1)
 		_ = s.Send(&musterv1.SessionResponse{ReturnWithinMs: 614})
 		_ = s.Send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{
-			Welcome: &musterv1.Welcome{Epoch: 100, RaftTerm: 2, Servers: all},
+			Welcome: &musterv1.Welcome{Epoch: 100, RaftTerm: 2, Servers: all, MachineVersion: version.Current},
 		}})
 		<-s.Context().Done()
 		return nil
@@ -76,7 +77,7 @@ func TestMember_LeavesAHungLeaderAndAHungFollower(t *testing.T) {
 	})
 }
 
-// Older servers do not wait for the election.
+// The election may take longer than the server waits for it.
 func TestMember_SearchesAfterARefusedGuess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, _ := silentFleet(t, 30*time.Second)

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/rpcstatus"
@@ -85,14 +83,13 @@ func (t *transfer) afterFailure(ctx context.Context, err error, failed *Error) (
 	if rejection := t.client.servers.rejection(); rejection != nil {
 		return false, &Error{Op: t.op, causes: []error{rejection}}
 	}
-	// Another server may have room or a newer release, but waiting does not help this one.
-	isTooOld := refusal == nil && status.Code(err) == codes.Unimplemented
-	needsOtherServer := isTooOld || refusal.GetReason() == musterv1.Reason_REASON_DISK
+	// Another server may have room, but waiting does not help this one.
+	needsOtherServer := refusal.GetReason() == musterv1.Reason_REASON_DISK
 	if !needsOtherServer && !rpcstatus.Transient(err) && !errors.Is(err, errStalled) {
 		return false, &Error{Op: t.op, Refusal: refusal, causes: []error{err}}
 	}
 	switch {
-	case refusal != nil || needsOtherServer:
+	case refusal != nil:
 		failed.Refusal, failed.causes = refusal, []error{err}
 	case failed.Refusal == nil: // a refusal of this round explains more than a missing answer
 		failed.causes = []error{ErrNoAnswer, err}

@@ -15,7 +15,7 @@ import (
 )
 
 // OwnUlimits returns the umask and the soft limits that a child of this process would get, for
-// WorldSpec.Ulimits. A request leaves them out if the cluster follows rules older than version 3.
+// WorldSpec.Ulimits.
 func OwnUlimits() *musterv1.Ulimits {
 	return &musterv1.Ulimits{
 		Umask: new(ownUmask()), StackBytes: softLimit(unix.RLIMIT_STACK), OpenFiles: softLimit(unix.RLIMIT_NOFILE),

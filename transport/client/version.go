@@ -3,152 +3,152 @@ package client
 import (
 	"context"
 	"fmt"
+	"net"
+	"slices"
 	"strconv"
-	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/rpcstatus"
 	"muster/transport/version"
 )
 
-// versionOptions make a connection send the client's version, and hold back requests that its
-// server would misunderstand.
-var versionOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(versionedCall), grpc.WithChainStreamInterceptor(versionedStream)}
+// A server drops the fields that it does not know, even when it forwards a request. So each
+// connection holds a request back until its server has reported the rules that the request needs,
+// and at least version.Oldest. version_refusal.go decides what happens if it reports older rules.
+//
+// The rules of a server never go back while it runs. So one answer to FindLeader, whoever has asked
+// for it, counts until the TCP connection ends. The next one may reach a downgraded server.
+//
+// A plain request has only fields of version 1, which every server knows. For such a request, the
+// answer on any connection of the client is enough. So a command that calls three servers in turn
+// asks only the first.
+
+// upgradeMethods work with every release, since operators need them to upgrade a cluster.
+var upgradeMethods = []string{
+	musterv1grpc.ClusterService_FindLeader_FullMethodName,
+	musterv1grpc.ClusterService_Status_FullMethodName,
+	musterv1grpc.ClusterService_SaveState_FullMethodName,
+	musterv1grpc.ClusterService_RejoinNode_FullMethodName,
+	musterv1grpc.ClusterService_RemoveNode_FullMethodName,
+	musterv1grpc.ClusterService_TransferLeader_FullMethodName,
+	musterv1grpc.AccessService_Take_FullMethodName, // the others need a login
+}
+
+// requirement is the version of the rules that a request needs.
+type requirement struct {
+	rules uint32
+	field string // the path of a field that needs them; empty for version.Oldest
+}
+
+// versionGuard sends the client's version with each call of one connection, and holds back the
+// requests that its server would misread.
+type versionGuard struct {
+	conn *grpc.ClientConn
+	// reported are the rules that the server has reported. Each dial replaces the value, so that a
+	// late answer cannot count for the next server.
+	reported atomic.Pointer[atomic.Uint32]
+	// witness is shared by the connections of a Client, and points to the last one whose server was
+	// new enough. It is nil for Config.NewConn, which sends plain requests and streams unchecked.
+	witness *atomic.Pointer[versionGuard]
+}
+
+// newGuardedConn returns a connection with a versionGuard. It is dialled when it is first used.
+func newGuardedConn(
+	address string, dial dialFunc, witness *atomic.Pointer[versionGuard], options []grpc.DialOption,
+) (_ *grpc.ClientConn, err error) {
+	g := &versionGuard{witness: witness}
+	g.reported.Store(new(atomic.Uint32))
+	own := []grpc.DialOption{
+		grpc.WithChainUnaryInterceptor(g.call),
+		grpc.WithChainStreamInterceptor(g.open),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			g.reported.Store(new(atomic.Uint32))
+			return dial(ctx, address)
+		}),
+	}
+	g.conn, err = grpc.NewClient(scheme+address, slices.Concat(own, options)...)
+	return g.conn, err
+}
 
 func withVersion(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, version.Key, strconv.Itoa(version.Current))
 }
 
-func versionedCall(
+func (g *versionGuard) call(
 	ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
 ) error {
 	if request, ok := req.(proto.Message); ok {
-		if err := checkVersion(ctx, conn, request); err != nil {
+		if err := g.checkRequest(ctx, method, request); err != nil {
 			return err
 		}
 	}
-	return invoke(withVersion(ctx), method, req, reply, conn, options...)
+	reported := g.reported.Load()
+	err := invoke(withVersion(ctx), method, req, reply, conn, options...)
+	if found, ok := reply.(*musterv1.FindLeaderResponse); ok && err == nil {
+		reported.Store(found.GetMachineVersion())
+		if g.witness != nil && g.rules() >= version.Oldest {
+			g.witness.Store(g)
+		}
+	}
+	return err
 }
 
-func versionedStream(
+func (g *versionGuard) open(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
+	if g.witness != nil && !slices.Contains(upgradeMethods, method) {
+		if err := g.check(ctx, requirement{rules: version.Oldest}); err != nil {
+			return nil, err
+		}
+	}
 	return open(withVersion(ctx), desc, conn, method, options...)
 }
 
-// dropUnasked removes Ulimits, JobRestart, ImageLogins and the wish for forecasts unless some rules
-// know them, and reports whether it has changed the request. Users need not ask for them, so they
-// must not cause a refusal.
-func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
-	if dropWithPool(request, rules) {
-		return true // the caller tries again
+// rules returns the rules that the present server has reported; 0 if it has not. g may be nil.
+func (g *versionGuard) rules() uint32 {
+	if g == nil || g.conn.GetState() != connectivity.Ready { // the next call would dial again
+		return 0
 	}
-	since, _ := version.Needed(&musterv1.WorldSpec{Ulimits: &musterv1.Ulimits{}})
-	drop := func(spec *musterv1.WorldSpec) {
-		if rules < since && spec.GetUlimits() != nil {
-			spec.Ulimits, dropped = nil, true
-		}
-	}
-	dropLogins := func(logins *[]*musterv1.ImageLogin) {
-		needed, _ := version.Needed(&musterv1.UpsertWorldRequest{ImageLogins: *logins})
-		if rules < needed && len(*logins) > 0 {
-			*logins, dropped = nil, true
-		}
-	}
-	switch q := request.(type) {
-	case *musterv1.QueueRequest:
-		return dropForecast(&q.Forecast, rules) || dropOverview(q, rules)
-	case *musterv1.ListJobsRequest:
-		return dropForecast(&q.Forecast, rules)
-	case *musterv1.FindJobRequest:
-		return dropForecast(&q.Forecast, rules)
-	case *musterv1.JobsRequest:
-		return dropForecast(&q.Forecast, rules)
-	case *musterv1.ExplainRequest:
-		return dropForecast(&q.Forecast, rules)
-	case *musterv1.ChangeJobRequest:
-		dropLogins(&q.ImageLogins)
-	case *musterv1.UpsertWorldRequest:
-		dropLogins(&q.ImageLogins)
-		drop(q.GetSpec())
-	case *musterv1.SubmitJobRequest:
-		for _, role := range q.GetSpec().GetRoles() {
-			drop(role.GetWorld())
-			if rules < since && role.GetJobRestart() != nil && !q.KeepJobRestart { // defaults at the top of a job file lead to it
-				role.JobRestart, dropped = nil, true
-			}
-		}
-	}
-	return dropped
+	return g.reported.Load().Load()
 }
 
-// dropOverview is dropUnasked for what `muster queue` shows beside the waiting worlds.
-func dropOverview(q *musterv1.QueueRequest, rules uint32) (dropped bool) {
-	since, _ := version.Needed(&musterv1.QueueRequest{Overview: true})
-	dropped = rules < since && (q.Overview || q.FoldArrays)
-	if dropped {
-		q.Overview, q.FoldArrays = false, false
-	}
-	return dropped
-}
-
-// checkVersion returns a refusal unless a server follows the rules that a request needs. It queries
-// the server that will get the request, since an old one drops fields even when it forwards.
-func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Message) error {
+func (g *versionGuard) checkRequest(ctx context.Context, method string, request proto.Message) error {
 	needed, field := version.Needed(request)
-	if needed == 1 {
+	switch {
+	case needed > version.Oldest:
+		return g.check(ctx, requirement{needed, field})
+	case needed == 1 && g.passesPlain(method):
 		return nil
 	}
-	found, err := newCluster(conn).FindLeader(ctx, &musterv1.FindLeaderRequest{})
-	if err != nil || found.GetMachineVersion() >= needed {
-		return err
-	}
-	if found.GetMachineVersion() > 0 { // this may spare the call of Status, which waits for all nodes
-		dropped := dropUnasked(request, found.MachineVersion)
-		if dropped {
-			return checkVersion(ctx, conn, request)
-		}
-	}
-	status, err := newCluster(conn).Status(ctx, &musterv1.StatusRequest{})
-	if err != nil {
-		return err
-	}
-	rules := status.GetState().GetMachineVersion()
-	if status.GetLeader() == nil || rules == 0 || rules >= needed {
-		return rpcstatus.Error(&musterv1.Refusal{
-			Reason: musterv1.Reason_REASON_NOT_LEADER, Leader: status.GetLeader(),
-			Message: fmt.Sprintf("the field %s requires rules of version %d, which this server does not have yet: try the leader", field, needed),
-		})
-	}
-	dropped := dropUnasked(request, rules)
-	if dropped {
-		return checkVersion(ctx, conn, request)
-	}
-	return rpcstatus.Error(&musterv1.Refusal{
-		Reason: musterv1.Reason_REASON_UNSUPPORTED, Field: field,
-		Message: fmt.Sprintf("the field %s requires rules of version %d, and the cluster follows version %d; %s",
-			field, needed, rules, upgradeRemedy(status, needed)),
-	})
+	return g.check(ctx, requirement{rules: version.Oldest})
 }
 
-// upgradeRemedy returns the steps by which an operator moves a cluster to the needed rules.
-func upgradeRemedy(status *musterv1.StatusResponse, needed uint32) string {
-	var old []string
-	for _, n := range status.GetNodes() {
-		if n.GetMachineVersion() < needed {
-			old = append(old, n.GetName())
-		}
+// passesPlain reports whether a plain request may be sent without a word from this server.
+func (g *versionGuard) passesPlain(method string) bool {
+	return g.witness == nil || slices.Contains(upgradeMethods, method) || g.witness.Load().rules() >= version.Oldest
+}
+
+// check returns nil if the server may get a request. After an error, the request was not sent.
+func (g *versionGuard) check(ctx context.Context, need requirement) error {
+	if g.rules() >= need.rules {
+		return nil
 	}
-	remedy := "activate them with 'muster cluster transfer-leader'"
-	if len(status.GetNodes()) == 1 {
-		remedy = "activate them by restarting the server"
+	server := newCluster(g.conn)
+	found, err := server.FindLeader(ctx, &musterv1.FindLeaderRequest{})
+	switch {
+	case rpcstatus.Transient(err) && rpcstatus.Refusal(err) == nil: // so that the outcome is not unknown
+		return fmt.Errorf("server %s: %w: %w", g.conn.Target()[len(scheme):], errNotConnected, err)
+	case err != nil:
+		return err
+	case found.GetMachineVersion() >= need.rules:
+		return nil
 	}
-	if len(old) > 0 {
-		remedy = "upgrade or start " + strings.Join(old, ", ") + ", then " + remedy
-	}
-	return remedy
+	return rpcstatus.Error(refuseOlderRules(ctx, server, found, need))
 }

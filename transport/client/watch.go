@@ -66,7 +66,8 @@ func (c *Cluster) Watch(ctx context.Context, req *musterv1.WatchRequest, each fu
 		if errors.As(err, &last) {
 			return last.err
 		}
-		if refusal := rpcstatus.Refusal(err); refusal.GetReason() == musterv1.Reason_REASON_INVALID || Denied(err) {
+		refusal := rpcstatus.Refusal(err)
+		if refusal.GetReason() == musterv1.Reason_REASON_INVALID || Denied(err) || isUnsupported(err) {
 			return &Error{Op: "watch", Refusal: refusal, causes: []error{err}}
 		}
 		c.client.identity.doubtUnixLogin(err)
@@ -78,7 +79,7 @@ func (c *Cluster) Watch(ctx context.Context, req *musterv1.WatchRequest, each fu
 			longPause.reset()
 		}
 		wait := pause.wait
-		if rpcstatus.Refusal(err).GetReason() == musterv1.Reason_REASON_FULL {
+		if refusal.GetReason() == musterv1.Reason_REASON_FULL {
 			wait = longPause.wait
 		}
 		if wait(ctx) != nil {
@@ -106,13 +107,14 @@ func (c *Cluster) watch(
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	silence := time.AfterFunc(maxSilence, cancel) // the check of the rules may wait for the server
+	defer silence.Stop()
 	stream, err := newSystem(conn).Watch(ctx, next)
 	if err != nil {
 		return false, err
 	}
+	silence.Reset(maxSilence)
 	advanced, clock := time.Now(), int64(-1) // of the last change of the server's state
-	silence := time.AfterFunc(maxSilence, cancel)
-	defer silence.Stop()
 	for {
 		answer, err := stream.Recv()
 		if err != nil {
