@@ -47,7 +47,7 @@ type Config struct {
 	// StopSignal asks the processes of the job to end, and they are killed after Grace.
 	StopSignal syscall.Signal
 	Grace      time.Duration
-	// TimeLeftNs is as in the SpawnOrder. It is nil if the agent or the leader is older.
+	// TimeLeftNs is as in the SpawnOrder. It is nil if the order has none.
 	TimeLeftNs *int64 `json:",omitempty"`
 	// Secrets names the variables of --secret-env.
 	Secrets []string `json:",omitempty"`
@@ -133,8 +133,8 @@ type Notice struct {
 	Warns bool `json:",omitempty"`
 	// Stop is the reason of the stop that follows.
 	Stop string `json:",omitempty"`
-	// AtTimeLimit comes with Stop, unless the agent or the rules are older.
-	AtTimeLimit *bool `json:",omitempty"`
+	// AtTimeLimit comes with Stop. It is never omitted, since an older node would guess it from Stop.
+	AtTimeLimit bool
 	// Hang is the finding of the cluster on a job that makes no progress.
 	Hang string `json:",omitempty"`
 }

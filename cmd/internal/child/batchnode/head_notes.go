@@ -51,7 +51,7 @@ func (h *head) noteCancellation(reason string) {
 // cancellation returns that line for a subject such as "JOB 7" or "STEP 7.0".
 func (h *head) cancellation(subject, reason string) string {
 	due := ""
-	if h.isAtTimeLimit(reason) {
+	if h.atTimeLimit.Load() {
 		due = " DUE TO TIME LIMIT"
 	}
 	reason = keeper.ForBatchScript(reason)

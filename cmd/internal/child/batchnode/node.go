@@ -49,7 +49,7 @@ type node struct {
 	// when the script has exited or the head gives up.
 	stopped, ending context.Context
 	stopReason      atomic.Value // a string
-	atTimeLimit     atomic.Pointer[bool]
+	atTimeLimit     atomic.Bool
 	// terminate cancels ending, and sends the stop signal to the node's processes. It acts once.
 	terminate func()
 	script    atomic.Int64 // the process id of the script while it runs, else 0

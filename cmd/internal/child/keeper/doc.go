@@ -109,7 +109,8 @@
 //	shared_spec.go           Spec
 //	shared_container.go      Container
 //	shared_status.go         Status, and the files in a Spec.Dir
-//	shared_old_texts.go      what reads or rewords the sentences of a Status
+//	shared_stored_texts.go   facts that a Status, also of an older keeper, has only as a sentence
+//	shared_wording.go        the advice in a Status, reworded for a batch script
 //	shared_wire.go           the encoding of a Spec; orders; the messages of a Reader
 //	shared_pmi.go            the messages about PMI
 //	shared_channel.go        the messages between a keeper and a batch node

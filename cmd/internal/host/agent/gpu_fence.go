@@ -37,8 +37,8 @@ import (
 // For example, world A has GPUs 0 to 3 in two places, and loses the place with 2 and 3. Its
 // remaining ranks can open those until world B starts on them, or followFence finds them free.
 //
-// Commands beside a rank share its group, and a parked process has a fenced group of its own. An
-// older leader lists only the GPUs of one place, so each place then keeps a separate fence.
+// Commands beside a rank share its group, and a parked process has a fenced group of its own. The
+// stored order of an old job may list only the GPUs of its place, which then keeps a separate fence.
 //
 // The drivers' libraries number only the GPUs that they can open, so a change of the fence can
 // change the numbers. Ranks that share their fence with another place get UUIDs where possible.

@@ -167,12 +167,11 @@ func (a *Agent) leaveIfSurplus(ctx context.Context, m *client.Member) error {
 }
 
 // giveUpRename changes cfg after the cluster has refused a rename. The host returns to its earlier
-// name if it has stored orders, or if Config.FollowName is set and the join was denied.
+// name if it has stored orders, or if Config.FollowName is set.
 func (a *Agent) giveUpRename(cfg *client.MemberConfig, earlier string, refusal error) {
 	cfg.Rename = false
 	hasNewName := earlier != "" && earlier != cfg.Machine
-	yieldsToCredential := a.cfg.FollowName && client.Denied(refusal)
-	needsEarlierName := len(a.orders) > 0 || yieldsToCredential
+	needsEarlierName := len(a.orders) > 0 || a.cfg.FollowName
 	if hasNewName && needsEarlierName {
 		a.log.Warn("this host keeps its earlier name, since the cluster refuses the new one",
 			"name", earlier, "wanted", cfg.Machine, "reason", refusal)
@@ -185,12 +184,10 @@ func isTaken(err error) bool {
 	return client.Denied(err) && client.RefusalOf(err).GetField() == "machine"
 }
 
-// cannotRename reports whether a join may have failed only because the host must keep its name: the
-// cluster has rules of version 1, or the credential is bound to that name.
+// cannotRename reports whether a join may have failed only because the credential is bound to the
+// host's earlier name.
 func cannotRename(err error) bool {
-	reason := client.RefusalOf(err).GetReason()
-	isBoundToName := reason == musterv1.Reason_REASON_NOT_ALLOWED && !isTaken(err)
-	return reason == musterv1.Reason_REASON_UNSUPPORTED || isBoundToName
+	return client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && !isTaken(err)
 }
 
 // isRefusal reports whether servers have refused a join for another reason than an election.
@@ -256,6 +253,8 @@ func mayRetry(err error) bool {
 	case musterv1.Reason_REASON_NO_LEADER, musterv1.Reason_REASON_NOT_LEADER, musterv1.Reason_REASON_NOT_SERVING,
 		musterv1.Reason_REASON_DROPPED, musterv1.Reason_REASON_FULL, musterv1.Reason_REASON_DISK,
 		musterv1.Reason_REASON_RESTORING:
+		return true
+	case musterv1.Reason_REASON_UNSUPPORTED: // the servers may be upgraded, and an exit would end the programs after --keep
 		return true
 	}
 	return false

@@ -79,11 +79,7 @@ func (batchKind) warn(r *run, s syscall.Signal) {
 
 func (batchKind) announceStop(r *run, reason string) {
 	r.program.Explain(reason) // the keeper writes it if the node is killed first
-	notice := batchnode.Notice{Stop: reason}
-	if order := r.rank.StopOrder(); order != nil {
-		notice.AtTimeLimit = order.AtTimeLimit
-	}
-	tellNode(r, notice)
+	tellNode(r, batchnode.Notice{Stop: reason, AtTimeLimit: r.rank.StopOrder().GetAtTimeLimit()})
 }
 
 // orderSuspects moves the node from the front to the end, since its state explains no hang.

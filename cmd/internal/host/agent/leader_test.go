@@ -17,12 +17,14 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/client"
+	"muster/transport/version"
 )
 
 // leader is a cluster with one host: an agent of this process. It commits whatever the host says.
 type leader struct {
 	musterv1grpc.UnimplementedSystemServiceServer
 	musterv1grpc.UnimplementedMemberServiceServer
+	musterv1grpc.UnimplementedClusterServiceServer
 	address string
 	orders  []*musterv1.Order
 
@@ -63,6 +65,7 @@ func startAgentWith(t testing.TB, orders []*musterv1.Order, configure func(*Conf
 	server := grpc.NewServer()
 	musterv1grpc.RegisterSystemServiceServer(server, l)
 	musterv1grpc.RegisterMemberServiceServer(server, l)
+	musterv1grpc.RegisterClusterServiceServer(server, l)
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
 	c, err := client.New(client.Config{Servers: []string{l.address}, Insecure: true})
@@ -89,7 +92,8 @@ func startAgentWith(t testing.TB, orders []*musterv1.Order, configure func(*Conf
 }
 
 func (l *leader) FindLeader(context.Context, *musterv1.FindLeaderRequest) (*musterv1.FindLeaderResponse, error) {
-	return &musterv1.FindLeaderResponse{Leader: &musterv1.LeaderHint{Node: "n1", Address: l.address, Epoch: 1, RaftTerm: 1}}, nil
+	hint := &musterv1.LeaderHint{Node: "n1", Address: l.address, Epoch: 1, RaftTerm: 1}
+	return &musterv1.FindLeaderResponse{Leader: hint, MachineVersion: version.Current}, nil
 }
 
 func (l *leader) Join(context.Context, *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
@@ -126,7 +130,8 @@ func (l *leader) Session(s musterv1grpc.MemberService_SessionServer) error {
 		}
 		switch {
 		case m.GetHello() != nil:
-			send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: &musterv1.Welcome{Epoch: 1, RaftTerm: 1}}})
+			welcome := &musterv1.Welcome{Epoch: 1, RaftTerm: 1, MachineVersion: version.Current}
+			send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: welcome}})
 			for _, o := range l.orders {
 				send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Order{Order: o}})
 				if o.GetSpawn().GetExec().GetImage() != nil {

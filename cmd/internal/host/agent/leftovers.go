@@ -34,7 +34,7 @@ type programInfo struct {
 	World         string
 	Rank          uint32
 	Devices       []string
-	Owner         string // of the world; empty from an older agent or leader
+	Owner         string // of the world; empty from an older agent or order
 }
 
 func newProgramInfo(host string, order *musterv1.SpawnOrder) programInfo {

@@ -342,8 +342,8 @@ func (w *hang) checkStall(now time.Time, search func(*hang)) {
 }
 
 // follow reads the progress of a program, reports any change, and returns whether the program has
-// made progress. It also logs warnings, since a cluster with rules of version 1 drops them. paused
-// is how long the agent was suspended, which does not count as silence.
+// made progress. It also logs warnings. paused is how long the agent was suspended, which does not
+// count as silence.
 func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (progressed bool) {
 	p := &r.progress
 	p.since = p.since.Add(paused)

@@ -36,7 +36,7 @@ func TestWhyNoSSHAgent(t *testing.T) {
 	}{
 		"an own account":              {account(1), "ann", "ann", "ann", identity, "^$"},
 		"the agent's account":         {nil, "", "root", "ann", secret, "^$"},
-		"an older leader":             {nil, "", "", "ann", identity, "^$"},
+		"an older order":              {nil, "", "", "ann", identity, "^$"},
 		"--user":                      {account(9), "", "ann", "ann", identity, "shares"},
 		"--user, by its name":         {account(9), "pool", "ann", "ann", identity, "shares"},
 		"an earlier agent's --user":   {account(8), "", "ann", "ann", identity, "shares"},

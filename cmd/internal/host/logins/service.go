@@ -21,8 +21,6 @@ const (
 	pollTimeout, retryPause = 10 * time.Second, 2 * time.Second
 	// refusedPause follows the refusal of the agent's own credential, which a restore may end.
 	refusedPause = 15 * time.Second
-	// oldServersPause spaces the questions to servers that do not know Unix logins.
-	oldServersPause = time.Minute
 )
 
 // Config has the settings of a Service.
@@ -108,7 +106,7 @@ func (s *Service) poll(ctx context.Context) time.Duration {
 	default:
 		s.switchOff("that needs a rule from 'muster access group', and an identity with --logins")
 	}
-	return cmp.Or(time.Duration(me.GetAskAgainNs()), oldServersPause)
+	return cmp.Or(time.Duration(me.GetAskAgainNs()), retryPause)
 }
 
 // serve takes the socket, unless this agent has it already.

@@ -218,7 +218,7 @@ func TestCleaner_DeletesOnlyOnEvidence(t *testing.T) {
 	c.expire(t.Context(), func(context.Context, []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {
 		return nil, errors.ErrUnsupported
 	})
-	require.Len(t, c.dirs, 8, "an older leader")
+	require.Len(t, c.dirs, 8, "the leader has not answered")
 
 	require.Equal(t, 6, c.expire(t.Context(), ask))
 	requireLeft("before-upgrade/7 drawn-again/8 dropped/3 kept/1 reused/6 unknown/4")

@@ -45,7 +45,7 @@ func (s *Store) Provide(env []string, order *musterv1.SpawnOrder, user *syscall.
 	if s == nil {
 		return env, keeper.Scratch{}
 	}
-	if order.GetCreated() == 0 { // older servers cannot report that a world has gone
+	if order.GetCreated() == 0 { // a stored order may lack it, and the leader cannot tell when such a world has gone
 		return append(env, "TMPDIR="+keeper.TempFor(user)), keeper.Scratch{}
 	}
 	uid := os.Geteuid()

@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Agents and servers up to v1.4.0 match these words. If the test fails, restore the sentence.
+// The rules match the first sentence, and older keepers have stored the others. If the test fails,
+// restore the sentence.
 func TestReleasedSentences_OfAgents(t *testing.T) {
 	assert.Regexp(t, `^its host cannot store `, describeStorage("progress", syscall.ENOSPC))
 	assert.Equal(t, "the agent of its host was stopped", stoppedByAgent)

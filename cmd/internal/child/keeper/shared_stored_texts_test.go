@@ -8,7 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Agents and servers up to v1.4.0 match these words. If the test fails, restore the sentence.
+// Agents match these words, also in the status of an older keeper. If the test fails, restore the
+// sentence.
 func TestReleasedSentences_OfKeepers(t *testing.T) {
 	g := &guard{group: fakeGroup(t, map[string]string{"memory.events": "oom 1"})}
 	var status Status

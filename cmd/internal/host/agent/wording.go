@@ -3,16 +3,9 @@ package agent
 import (
 	"strings"
 
-	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/logs"
 )
-
-// saysHostFault stands in for Status.HostFault, which older keepers lack.
-func saysHostFault(status keeper.Status) bool { return status.Failure == stoppedByAgent }
-
-// saysCancelled stands in for Status.Cancelled, which older batch nodes do not report.
-func saysCancelled(status keeper.Status) bool { return status.Failure == batchnode.CancelledByScript }
 
 // withException adds the exception in a program's error file to its last lines, or the reason why
 // that file could not be read.
