@@ -18,7 +18,7 @@ _END_YEAR = 2255  # of the calendar of a cluster
 
 
 def add_deferral(request: api.UpsertWorldRequest | api.SubmitJobRequest, hold: bool | None, begin: Begin | None) -> None:
-    """Ask for a hold and a begin time. A time that has passed is left out, so that older clusters accept it."""
+    """Ask for a hold and a begin time. A time that has passed is left out."""
     if hold:
         request.deferral.hold.SetInParent()
     now = datetime.now().astimezone()

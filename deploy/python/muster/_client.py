@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import date
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, cast, overload
 
-from . import _names, _submit, _update, api
+from . import _names, _submit, api
 from ._array import Indexes
 from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldEnded
 from ._find import FoundJob, to_statuses
@@ -128,7 +128,7 @@ class Client:
             settings["max_restarts"] = None if isinstance(max_restarts, Default) else max_restarts
         request = upsert_request(world, command, cast(WorldSettings, {**settings, **more}))
         pin_images(self, [request.spec])
-        _names.add_submitter(self, request)
+        _names.add_submitter(request)
         return self.call(request)
 
     @overload
@@ -188,7 +188,7 @@ class Client:
         _submit.keep_environment_private(self, request.spec, export is not None)
         if upload is not None:
             request.spec.upload.CopyFrom(upload_directory(self._transport, upload, self.timeout, on_progress))
-        _names.add_submitter(self, request)
+        _names.add_submitter(request)
         created = self.call(request)
         job = Job(self, created.world or request.spec.world, created)
         if wait:
@@ -209,7 +209,7 @@ class Client:
         for role, path in zip(request.spec.roles, uploads):
             if path:
                 role.world.upload.CopyFrom(sent[path])
-        _names.add_submitter(self, request)
+        _names.add_submitter(request)
         submitted = JobSet(self, self.call(request))
         if wait:
             _submit.attend(submitted)
@@ -328,25 +328,17 @@ class Client:
             unset_variables=[text("unset_env", name) for name in unset_env], reset_fields=[] if cwd is None else ["working_directory"],
         )
         world = _names.full_name(self, world)
-        answer = _names.on_world(self, world, lambda name: self._update_one(name, changes))
+
+        def update(name: str) -> api.RestartResponse:
+            changes.world = name
+            return self.call(changes)
+
+        answer = _names.on_world(self, world, update)
         if answer.dropped_secrets:
             warnings.warn(
-                f"the update of {world} has dropped the secret variables {', '.join(answer.dropped_secrets)}: the cluster uses "
-                "rules version 1, or cannot decrypt them; update again with secret_env", RuntimeWarning, stacklevel=2,
+                f"the update of {world} has dropped the secret variables {', '.join(answer.dropped_secrets)}: the cluster "
+                "cannot decrypt them; update again with secret_env", RuntimeWarning, stacklevel=2,
             )
-        return answer
-
-    def _update_one(self, world: str, changes: api.RestartRequest) -> api.RestartResponse:
-        request = api.RestartRequest(world=world)
-        request.MergeFrom(changes)
-        try:
-            return self.call(request)
-        except Refused as refused:
-            if refused.reason != api.REASON_UNSUPPORTED:
-                raise
-        whole, dropped = _update.without_merge(request, self.world(world))
-        answer = self.call(whole)
-        answer.dropped_secrets.extend(dropped)
         return answer
 
     def set_time_limit(self, world: str | int, time: Span | None) -> api.SetTimeLimitResponse:

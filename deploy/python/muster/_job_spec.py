@@ -59,7 +59,7 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
                 api.Dependency(name=name, any_end=key == "after_any", only_failure=key == "after_failure", on_start=key == "after_start")
             )
     defaults = {key: value for key, value in top.items() if key not in _OF_JOB}
-    uploads, keeps_policy = [], False
+    uploads = []
     for name, given in roles.items():
         try:
             values = _over(_keys("the role", given or {}), defaults)
@@ -67,7 +67,6 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
             spec.roles.append(_role(text("roles", name), values, uploads[-1]))
             if top.get("private"):
                 spec.roles[-1].world.private = True
-            keeps_policy |= spec.roles[-1].HasField("job_restart") and _asks_for_policy(values, given or {}, overrides, job)
         except (TypeError, ValueError) as error:
             if "roles" in top:
                 error.args = (f"role {name!r:.80}: {error}",)
@@ -83,22 +82,11 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     if (environment := exported(items, overriding)) is not None:
         spec.environment.CopyFrom(environment)
     move_script_to_job(spec)
-    request = api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace"), keep_job_restart=keeps_policy)
+    request = api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace"))
     request.spec.job = place_number(request, spec.job)
     add_deferral(request, top.get("hold"), top.get("begin"))
     _warn_of_late_roles(spec)
     return request, uploads
-
-
-def _asks_for_policy(values: Mapping[str, Any], *levels: Mapping[str, Any]) -> bool:
-    """Report whether a role has keys that were written for restart-job. Older rules may ignore only inherited ones."""
-    for level in levels:  # the innermost first
-        keys = _keys("the job", level).keys()
-        if keys & values.keys() & _OF_POLICY:
-            return True
-        if keys & {"restart", "on_failure"}:
-            break
-    return False
 
 
 def _warn_of_late_roles(spec: api.JobSpec) -> None:

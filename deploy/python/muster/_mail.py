@@ -21,7 +21,7 @@ _OCCASIONS = {
 
 
 def to_mail(types: Sequence[str] | str | None, users: Sequence[str] | str | None) -> api.Mail | None:
-    """Return None if no mail is wanted, so that older clusters accept the world. The servers check the addresses."""
+    """Return None if no mail is wanted. The servers check the addresses."""
     if users and not types:
         raise ValueError("cannot use mail_user: no mail events are selected; add mail_type, such as 'END,FAIL'")
     occasions = set()

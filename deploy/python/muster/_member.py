@@ -29,6 +29,8 @@ _log = logging.getLogger("muster")
 # A leader sends something every 250 ms. After each _SILENCE seconds without it, the member queries
 # the other servers. After _MAX_SILENCES of them, it opens another session in any case.
 _SILENCE, _MAX_SILENCES = 0.75, 4
+# Seconds between attempts while the cluster is too old. Each costs a status of all servers, and a warning.
+_UPGRADE_PAUSE = 2.0
 
 
 def _now() -> float:
@@ -239,6 +241,11 @@ class Member:
             except _Rejoin as rejoin:
                 self._rejoin(expired=rejoin.args[0] == api.Verdict.KIND_EXPIRED)
                 route = self._transport.route()
+            except Refused as refused:
+                if refused.reason != api.REASON_UNSUPPORTED:
+                    raise
+                _log.warning("rank %d of %s waits for an upgrade: %s", self.rank, self.world, refused)
+                self._done.wait(_UPGRADE_PAUSE)
             except FAILURES as cause:
                 failure = self._transport.failed(address, cause)
                 if failure.denied:
@@ -254,7 +261,8 @@ class Member:
         try:
             self._join(math.inf, stale_is_final=expired, cancelled=self._over)
         except Refused as refused:
-            if refused.reason not in (api.REASON_STALE, api.REASON_UNKNOWN_CALLER):  # the next session decides these
+            # The next session decides these.
+            if refused.reason not in (api.REASON_STALE, api.REASON_UNKNOWN_CALLER, api.REASON_UNSUPPORTED):
                 raise
 
 
@@ -288,6 +296,7 @@ class _Session:
         member = self.member
         member._inbox = self.inbox
         connection = Connection(self.transport, self.address, FIRST_ATTEMPT)
+        connection.check(api.SessionRequest(), FIRST_ATTEMPT)
         me = api.HelloMember(proc=self.proc, nonce=member._nonce, highest_order=member._highest)
         self.send(hello=api.Hello(epoch=member._joined.epoch, members=[me]))
         stream = connection.stream(api.SessionRequest, iter(self.outbox.get, None))

@@ -21,18 +21,11 @@ from ._input import text
 _R = TypeVar("_R")
 _LISTED_WORLDS = 6
 _NUMBER = re.compile("[0-9]+(_[0-9]+)?")
-_SUBMITTER_SINCE = _TASK_NUMBERS_SINCE = 5
 _OUT_OF_REACH = (api.REASON_NOT_FOUND, api.REASON_WORLD_ENDED, api.REASON_WORLD_STOPPING)
 
 
-def _follows(client: Caller, rules: int) -> bool:
-    return client.call(api.FindLeaderRequest()).machine_version >= rules
-
-
-def add_submitter(client: Caller, request: api.UpsertWorldRequest | api.SubmitJobRequest) -> None:
-    """Add the Unix name by which scancel tells people apart who share the cluster's secret, if the rules keep it."""
-    if not _follows(client, _SUBMITTER_SINCE):
-        return
+def add_submitter(request: api.UpsertWorldRequest | api.SubmitJobRequest) -> None:
+    """Add the Unix name by which scancel tells people apart who share the cluster's secret."""
     try:
         name = os.environ.get("USER") or getpass.getuser()
     except (KeyError, OSError):  # the account has no name
@@ -48,7 +41,7 @@ def look_up(client: Caller, name: str, generation: int = 0) -> api.FindJobRespon
     if index:
         array = client.call(api.FindJobRequest(name=number, generation=generation or int(number))).job
         return client.call(api.FindJobRequest(name=f"{array.job}-{index}", generation=array.generation))
-    return client.call(api.FindJobRequest(name=name, generation=generation, with_tasks=_follows(client, _TASK_NUMBERS_SINCE)))
+    return client.call(api.FindJobRequest(name=name, generation=generation, with_tasks=True))
 
 
 def full_name(client: Caller, given: str | int) -> str:
@@ -68,7 +61,7 @@ def job_of(client: Caller, name: str) -> api.JobView | None:
     """Return the array or the job of roles with a name, if there is one."""
     try:
         return next(iter(client.call(api.JobsRequest(job=name)).jobs), None) if name else None
-    except Refused:  # older servers have no jobs
+    except Refused:
         return None
 
 

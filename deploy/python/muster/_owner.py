@@ -19,8 +19,8 @@ from . import _unix_login, api
 from ._errors import ConfigError, Denied, NotFound, Refused
 from ._identity import Identity, Login, user_logins
 from ._input import config_path
-from ._old_texts import needs_token, without_token_advice
 from ._transport import NUMBER_PROBE, Transport
+from ._wording import without_token_advice
 
 # The requests that work with any pass.
 _OF_ANY_PASS = (api.JoinRequest, api.LeaveRequest, api.FindLeaderRequest, api.StatusRequest, api.WhoAmIRequest)
@@ -70,7 +70,7 @@ class RankTransport(Transport):
             try:
                 return super().call(request, timeout, stale_is_final, cancelled)
             except Denied as denied:
-                if needs_token(denied) and not isinstance(request, _OF_ANY_PASS):
+                if denied._code == api.Detail.CODE_NEEDS_TOKEN and not isinstance(request, _OF_ANY_PASS):
                     denied.args = (f"{without_token_advice(denied)}; a pass only reads its own job, and {self._lack}",)
                 raise
         owner.observe(self.number)

@@ -120,7 +120,7 @@ def _milli_cpus(cpus: float | str) -> int:
 
 
 def resources(gpus: int | None, cpus: float | str, memory: float | str, max_processes: int | None = None) -> api.Resources | None:
-    """Return None if nothing is requested, so that older clusters accept the world."""
+    """Return None if nothing is requested."""
     wanted = api.Resources(gpus=gpus, milli_cpus=_milli_cpus(cpus or 0), memory_bytes=_bytes(memory or 0), max_processes=max_processes)
     return None if wanted == api.Resources() else wanted
 

@@ -1,6 +1,6 @@
 """The settings of a world as keywords, and the request that they make.
 
-A keyword that is absent or None adds nothing to the request, so older clusters accept it.
+A keyword that is absent or None adds nothing to the request.
 """
 
 from __future__ import annotations

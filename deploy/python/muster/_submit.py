@@ -93,7 +93,7 @@ def place_number(request: api.UpsertWorldRequest | api.SubmitJobRequest, name: s
     if request.replace_ended:
         raise ValueError("cannot use replace: with %j, each job gets a new name; remove one of them")
     request.numbered = True
-    if head.endswith("-") and not tail:  # older clusters know this form
+    if head.endswith("-") and not tail:  # the cluster adds the hyphen itself
         return head[:-1]
     request.after_number = tail
     return head

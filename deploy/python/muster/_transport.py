@@ -101,12 +101,17 @@ class Connection:
 
     def __init__(self, transport: Transport, address: str, timeout: float) -> None:
         self._transport, self.expires = transport, time.monotonic() + _MAX_AGE
+        self._rules = 0  # that the server has reported; a failure or _MAX_AGE ends the connection, and this knowledge
         self.channel, self.pin = transport.identity.dial(address, timeout)
         transport.identity.follow(address, self.pin, self.call(api.WhoAmIRequest(), timeout).authority, timeout)
 
     def _metadata(self, timeout: float = FIRST_ATTEMPT) -> list[tuple[str, str]]:
         token = self._transport.identity.token(min(timeout, FIRST_ATTEMPT)) if self.pin else ""
         return [_version.METADATA, *([("authorization", "Bearer " + token)] if token else [])]
+
+    def check(self, request: Any, timeout: float) -> None:
+        """Raise Refused or ConnectionError unless the server follows the rules that a request needs."""
+        self._rules = _version.check(request, self._rules, functools.partial(self.call, timeout=timeout))
 
     def call(self, request: Any, timeout: float) -> Any:
         path, response = api._methods[type(request).__name__]
@@ -266,7 +271,7 @@ class Transport:
             address, sent = next(route), False
             try:
                 connection = self.connect(address, max(min(limit, deadline - time.monotonic()), 0.01), fresh=once)
-                _version.check(request, functools.partial(connection.call, timeout=max(min(limit, deadline - time.monotonic()), 0.01)))
+                connection.check(request, max(min(limit, deadline - time.monotonic()), 0.01))
                 sent, left = True, deadline - time.monotonic()
                 answer = connection.call(request, min(3600 if once else limit, left))
                 self._preferred = address

@@ -10,7 +10,6 @@ from collections.abc import Iterable
 from . import api
 
 _UNLIMITED = 2**64 - 1
-_SINCE_RULES = 3
 
 
 def add_ulimits(specs: Iterable[api.WorldSpec], export: list[str]) -> None:
@@ -43,14 +42,3 @@ def _umask() -> int:
     mask = os.umask(0o077)
     os.umask(mask)
     return mask
-
-
-def drop_ulimits(request: object, rules: int) -> bool:
-    """Remove them from a request unless some rules know them, and return whether that has changed it."""
-    specs = [request.spec] if isinstance(request, api.UpsertWorldRequest) else []
-    if isinstance(request, api.SubmitJobRequest):
-        specs = [role.world for role in request.spec.roles]
-    specs = [spec for spec in specs if rules < _SINCE_RULES and spec.HasField("ulimits")]
-    for spec in specs:
-        spec.ClearField("ulimits")
-    return bool(specs)

@@ -15,7 +15,7 @@ import grpc
 
 from . import api
 from ._archive import Listing
-from ._errors import Refused, Unavailable, UploadError
+from ._errors import Unavailable, UploadError
 from ._input import StrPath, local_path
 from ._transport import FAILURES, FIRST_ATTEMPT, Connection, Failure, Transport, pauses
 
@@ -48,14 +48,14 @@ def upload_directory(transport: Transport, directory: StrPath, timeout: float, o
             raise _CallbackError(error) from None
 
     transport = transport.for_request(api.UploadArchiveRequest(), timeout)
-    path, limit = local_path(directory), _find(transport, b"", timeout).max_unpacked_bytes
+    path, limit = local_path(directory), transport.call(api.FindArchiveRequest(), timeout).max_unpacked_bytes
     try:
         listing = Listing(path, limit)
         with tempfile.TemporaryFile() as packed:  # it has no name, so even a kill leaves nothing behind
             archive = listing.pack(packed, lambda read: progress("pack", read, listing.size))
             for note in listing.notes:
                 warnings.warn(f"upload of {path}: {note}", RuntimeWarning, stacklevel=3)
-            if not _find(transport, archive.hash, timeout).stored:
+            if not transport.call(api.FindArchiveRequest(hash=archive.hash), timeout).stored:
                 _Transfer(transport, archive, packed, lambda sent: progress("send", sent, archive.bytes)).run(timeout)
     except UploadError as error:
         raise UploadError(f"cannot upload {path}: {error}") from None
@@ -64,16 +64,6 @@ def upload_directory(transport: Transport, directory: StrPath, timeout: float, o
     except _CallbackError as carrier:
         raise carrier.error from None
     return api.Upload(hash=archive.hash)
-
-
-def _find(transport: Transport, digest: bytes, timeout: float) -> api.FindArchiveResponse:
-    try:
-        found: api.FindArchiveResponse = transport.call(api.FindArchiveRequest(hash=digest), timeout)
-    except Refused as refused:
-        if refused.reason or type(refused) is not Refused:
-            raise
-        raise Refused(f"cannot upload: {refused}; upgrade the servers if they run an older release", api.REASON_UNSUPPORTED) from None
-    return found
 
 
 class _Transfer:
@@ -96,8 +86,8 @@ class _Transfer:
                 except FAILURES as cause:
                     latest = transport.failed(address, cause)
                 failure = latest if latest.reason or not failure.reason else failure  # a refusal says more than silence
-                # Another server may have room or a newer release, but waiting does not help this one.
-                is_local = latest.reason == api.REASON_DISK or latest.code == "UNIMPLEMENTED" and not latest.reason
+                # Another server may have room, but waiting does not help this one.
+                is_local = latest.reason == api.REASON_DISK
                 may_pass = latest.transient or latest.code == "UNAUTHENTICATED"  # a follower may not have a new token yet
                 if latest.denied or not is_local and not may_pass:
                     raise latest.error("UploadArchive")

@@ -23,7 +23,7 @@ class Images(unittest.TestCase):
             self.server.upserts.append(request)
             return api.SubmitJobResponse(job=request.spec.job, generation=1, changed=True)
 
-        self.server = Server(self, SubmitJob=submit, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=4))
+        self.server = Server(self, SubmitJob=submit)
         self.client = self.server.client()
         self.dir = Path(directory(self))
         (self.dir / "config.json").write_text(json.dumps({"auths": {"127.0.0.1:1": {"username": "ann", "password": "of the test"}}}))
@@ -67,16 +67,7 @@ class Images(unittest.TestCase):
         stored = api.WorldSpec(world="w", exec=api.Exec(image=api.Image(name=IMAGE, digest=DIGEST)))
         self.server.answers["View"] = lambda *_: api.ViewResponse(worlds=[api.WorldView(world="w", generation=1, spec=stored)])
         self.client.run_again("w")
-        self.assertFalse(self.server.upserts.pop().image_logins, "older rules get none")
-        self.server.answers["FindLeader"] = lambda *_: api.FindLeaderResponse(machine_version=5)
-        self.client.run_again("w")
         self.assertIn(b"of the test", self.server.upserts.pop().image_logins[0].credentials.value)
-
-    def test_older_rules(self) -> None:
-        self.server.answers["FindLeader"] = lambda *_: api.FindLeaderResponse(machine_version=3)
-        status = api.StatusResponse(leader={"node": "n1"}, state={"machine_version": 3})
-        self.server.answers["Status"] = lambda *_: status
-        self.assertRaisesRegex(muster.Refused, "image requires rules of version 4", self.client.create_world, "w", image=IMAGE)
 
     def test_bad_input(self) -> None:
         submit = self.client.submit

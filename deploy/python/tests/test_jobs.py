@@ -49,15 +49,13 @@ JOB = {
 
 
 class Requests(unittest.TestCase):
-    rules = 3
-
     def setUp(self) -> None:
         def submit(request: api.SubmitJobRequest, _: Any) -> api.SubmitJobResponse:
             request.ClearField("meta")
             self.server.upserts.append(request)
             return api.SubmitJobResponse(job=request.spec.job, generation=1, changed=True)
 
-        self.server = Server(self, SubmitJob=submit, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=self.rules))
+        self.server = Server(self, SubmitJob=submit)
         self.client = self.server.client()
 
     def test_same_request_as_a_file(self) -> None:
@@ -66,16 +64,6 @@ class Requests(unittest.TestCase):
         file.write_text(json.dumps(JOB))
         self.client.submit_job(JOB, priority=3)
         self.assertEqual(self.server.upserts.pop(), self.server.command("submit", "-f", str(file), "--priority", "3"))
-
-    def test_older_rules_ignore_only_an_inherited_policy(self) -> None:
-        self.rules = 2
-        status = api.StatusResponse(leader={"node": "n1"}, state={"machine_version": 2})
-        self.server.answers["Status"] = lambda *_: status
-        role = {"command": "a", "restart": "never", "on-failure": "restart-job"}
-        self.client.submit_job(export="NONE", restart="all", backoff=5, roles={"a": role})
-        self.assertFalse(self.server.upserts.pop().spec.roles[0].HasField("job_restart"))
-        with self.assertRaisesRegex(muster.Refused, "requires rules of version 3"):
-            self.client.submit_job(export="NONE", roles={"a": {**role, "backoff": 5}})
 
     def test_role_that_can_never_start(self) -> None:
         roles = {"plot": {"after": {"score": "live"}}, "score": {"after": "train"}, "watch": {"after": {"train": "live"}}, "train": {}}
@@ -98,7 +86,7 @@ class Requests(unittest.TestCase):
             (["--error-file", "%x.err"], {"error_file": "%x.err"}),
             (["--after-failure", "b", "--after-namesakes"], {"after_failure": "b", "after_namesakes": True}),
         ]
-        self.compare(4, cases)
+        self.compare(cases)
 
     def test_same_hold_and_begin_time_as_the_flags(self) -> None:
         begin = datetime.now().replace(microsecond=0) + timedelta(hours=2)
@@ -110,7 +98,7 @@ class Requests(unittest.TestCase):
             (["--begin", "now"], {"begin": "now", "hold": False}),
             (["--after-start", "b"], {"after_start": "b"}),
         ]
-        self.compare(7, cases)
+        self.compare(cases)
         for delay in "now+2hours", "now+7200", "2h", "in 120 min", timedelta(hours=2):
             earliest = time.time() + 7200
             self.client.submit(["true"], export="NONE", begin=delay)
@@ -125,18 +113,16 @@ class Requests(unittest.TestCase):
             with self.assertRaisesRegex(ValueError, "cannot use begin: .* before the year 2255"):
                 self.client.submit(["true"], export="NONE", begin=distant)
 
-    def compare(self, rules: int, cases: list[tuple[list[str], dict[str, Any]]]) -> None:
-        self.rules = rules
+    def compare(self, cases: list[tuple[list[str], dict[str, Any]]]) -> None:
         for flags, keywords in cases:
             with self.subTest(flags=flags):
                 self.client.submit(["python3", "trial.py"], export="PATH", **keywords)
                 sent = self.server.upserts.pop()
                 typed = self.server.command("submit", "--export", "PATH", *flags, "--", "python3", "trial.py")
-                typed.ClearField("number_if_taken")  # only the command asks for that, from rules version 5 on
+                typed.ClearField("number_if_taken")  # only the command asks for that
                 self.assertEqual(sent, typed)
 
     def test_same_stored_script_as_a_file(self) -> None:
-        self.rules = 4
         here = Path(directory(self))
         (here / "train.py").write_text("print(1)")
         (here / "other.sh").write_text("echo 2")
@@ -159,7 +145,6 @@ class Requests(unittest.TestCase):
             self.client.submit_job(job)
 
     def test_requeue(self) -> None:
-        self.rules = 4
         sent = []
 
         def restart(request: api.RestartRequest, _: Any) -> api.RestartResponse:
@@ -171,9 +156,6 @@ class Requests(unittest.TestCase):
         with mock.patch.dict(os.environ, MUSTER_WORLD="own", MUSTER_SERVERS=self.server.address, MUSTER_INSECURE="1", MUSTER_TOKEN=""):
             muster.requeue()
         self.assertEqual([("other", True, True), ("own", True, True)], sent)
-        self.server.answers["Status"] = lambda *_: api.StatusResponse(leader={"node": "n1"}, state={"machine_version": self.rules})
-        with self.assertRaisesRegex(muster.Refused, "version 7"):
-            self.client.requeue("other", hold=True)
 
     def test_bad_input(self) -> None:
         for message, keys in {

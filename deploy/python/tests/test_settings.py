@@ -62,7 +62,6 @@ WITHOUT_PROGRAM: dict[str, dict[str, Any]] = {
         open=True, address="tcp:a:1", lease=9, report_interval=0.5, start_timeout=3600, eviction=math.inf, delivery_timeout=20
     ),
 }
-# These need rules 6.
 WITH_MAIL: dict[str, dict[str, Any]] = {
     "--mail-type fail,BEGIN --mail-user ann,bob@example.org": dict(mail_type="fail,BEGIN", mail_user=["ann", "bob@example.org"]),
     "--mail-type ALL": dict(mail_type=["ALL"]),
@@ -101,7 +100,7 @@ class Settings(unittest.TestCase):
         self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
 
     def test_same_request_as_the_command(self) -> None:
-        server = Server(self, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=4))
+        server = Server(self)
         client = server.client()
         cases = [(shlex.split(flags), ["a", "b"], keywords) for flags, keywords in PROGRAMS.items()]
         cases += [(shlex.split(flags), [], keywords) for flags, keywords in WITHOUT_PROGRAM.items()]
@@ -115,7 +114,7 @@ class Settings(unittest.TestCase):
                     self.assertEqual(server.upserts.pop(), server.command("submit", "--name", "w", *flags, "--", *command))
 
     def test_same_mail_as_the_command(self) -> None:
-        server = Server(self, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=6))
+        server = Server(self)
         client = server.client()
         for flags, keywords in WITH_MAIL.items():
             client.create_world("w", ["a"], **keywords)

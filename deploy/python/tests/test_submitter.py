@@ -9,14 +9,12 @@ from fake import Server, directory
 from harness import PATIENCE, operator
 from test_submit import inside
 
-from muster import api
-
 
 class Submitter(unittest.TestCase):
-    def test_ulimits_need_new_rules(self) -> None:
-        for rules, export, is_sent in (3, "ALL", True), (3, "PATH", True), (3, "none", False), (2, "ALL", False):
-            with self.subTest(rules=rules, export=export):
-                server = Server(self, FindLeader=lambda *_, rules=rules: api.FindLeaderResponse(machine_version=rules))
+    def test_ulimits_follow_export(self) -> None:
+        for export, is_sent in ("ALL", True), ("PATH", True), ("none", False):
+            with self.subTest(export=export):
+                server = Server(self)
                 server.client().submit(["true"], export=export)
                 request = server.upserts.pop()
                 self.assertEqual(is_sent, request.spec.HasField("ulimits"))

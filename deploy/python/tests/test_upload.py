@@ -189,10 +189,6 @@ class Faults(unittest.TestCase):
         self.assertRaises(muster.Denied, denies.client(self.server()).submit, ["true"], upload=top)
         self.assertEqual(1, len(self.received))
 
-    def test_older_servers(self) -> None:
-        old = Server(self, FindArchive=lambda _, context: context.abort(grpc.StatusCode.UNIMPLEMENTED, "unknown service"))
-        self.assertRaisesRegex(muster.Refused, "upgrade the servers", old.client().submit, ["true"], upload=directory(self))
-
     def test_error_of_the_callback(self) -> None:
         def progress(step: str, *_: int) -> None:
             if step == "send":
