@@ -38,7 +38,7 @@ const length = ms => ms < 1000 ? ms + "ms" : duration(ms * 1e6);
 /** Names what the account of a job sums up. @type {Record<string, string>} */
 const SUMS = { KIND_ARRAY: " in all tasks", KIND_ROLES: " in all replicas" };
 
-/** A job has no account before its start, or under older rules. @param {{account?: Account, kind?: string}} job */
+/** A job has no account before its start, or if its record is old. @param {{account?: Account, kind?: string}} job */
 export function accountCard({ account, kind = "" }) {
   if (!account?.totalMs) return null;
   const hasSteps = account.productiveMs || account.repeatedMs;

@@ -111,7 +111,6 @@ export function curves(w, rank) {
     const stats = await call("SystemService/Stats", { world, generation, rank, points: POINTS, withinNs });
     return { stats, pause: pauseAfter(stats, rank === undefined ? wanted : 1) };
   });
-  if (q.error?.code === "unimplemented") return null; // the leader is of an older release
   const { stats, pause } = q.data ?? {};
   const pauseIfEnded = stats?.notes ? 2 * MINUTE : Infinity; // a missing host may return
   q.options.every = ended(w) ? pauseIfEnded : pause;

@@ -1,5 +1,5 @@
 // Lists of events, and the page with those of all worlds.
-import { withoutExpiredRanks } from "./old_texts.js";
+import { withoutExpiredRanks } from "./wording.js";
 import { button, chip, dim, filter, head, link, notes, sign } from "./parts.js";
 import { h } from "./preact.js";
 import { feed, nameOf } from "./source.js";

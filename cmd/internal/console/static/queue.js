@@ -3,22 +3,16 @@ import { call } from "./api.js";
 import { bar, card, copy, dim, grid, head, link, notes, pending, prose, table } from "./parts.js";
 import { h } from "./preact.js";
 import { schedule } from "./schedule.js";
-import { PAGE, hasLeader, hasRules7, me, nameOf, query, status, withForecast, withPool } from "./source.js";
+import { PAGE, hasLeader, me, nameOf, query, status } from "./source.js";
 import { ALL_JOBS, jobLink, worldLink } from "./state.js";
 import { capital, count, duration, jobName, plain, plural, startText, teamName } from "./words.js";
 
 const MAX_HOLDERS = 8;
 
-const hasOldRules = () => status().data?.state?.machineVersion === 1;
-
-/** Explains the absence of the scheduler, if that is why a query fails. @param {{error?: {code: string}}} q */
-export const upgradeNote = q => q.error?.code === "unimplemented" &&
-  "The cluster uses rules version 1, which has no queue, teams or usage. `muster status` shows what is blocking the upgrade. ";
-
 /** Only the leader has the queue. A new order causes no event, so it is polled. @param {string[]} worlds */
 function queue(...worlds) {
-  const whole = hasRules7() && !worlds.length ? { overview: true, foldArrays: true, ...withPool() } : {};
-  const request = { worlds, pageSize: PAGE, ...withForecast(), ...whole };
+  const whole = worlds.length ? {} : { overview: true, foldArrays: true, withPool: true };
+  const request = { worlds, pageSize: PAGE, forecast: true, ...whole };
   return query("queue " + worlds, { args: request, on: e => Boolean(e.world || e.job), every: 5000, aside: worlds.length > 0 },
     () => call("SystemService/Queue", request));
 }
@@ -26,7 +20,7 @@ function queue(...worlds) {
 /** Returns the position of a waiting world and its reason, if they are known. @param {World} world */
 export function turn({ world = "", generation, trouble, deferral }) {
   if (deferral?.hold?.reason) return "Reason for the hold: " + plain(deferral.hold.reason);
-  const answer = hasLeader() && !hasOldRules() ? queue(world).data : undefined, w = answer?.worlds?.find(w => w.generation === generation);
+  const answer = hasLeader() ? queue(world).data : undefined, w = answer?.worlds?.find(w => w.generation === generation);
   return w && [h("a", { href: "#/queue" }, `Position ${count(w.position)} of ${count(answer?.total)}`), startText(w) && ", starts " + startText(w),
     w.why !== trouble?.text && h("p", null, prose(capital(w.why)))];
 }
@@ -71,7 +65,7 @@ const share = (held = 0, quota, most, perUser) => h("span", { class: "num" },
 function teams() {
   const q = query("teams", { on: e => Boolean(e.world), every: 10_000, aside: true }, () => call("SystemService/Teams", { stale: true }));
   const list = q.data?.teams ?? [];
-  return !upgradeNote(q) && card("Teams", !q.data ? pending(q) : [
+  return card("Teams", !q.data ? pending(q) : [
     list.length > 0 && grid("Teams", ["Team", "GPUs held / quota", "Slots held / quota", "Weight", "Default time", "Maximum time", "Idle jobs stop after"],
       list.map(({ team, gpus, slots, limits: l = {} }) => {
         const time = l.defaultTimeNs ?? l.maxTimeNs;
@@ -85,8 +79,10 @@ function teams() {
 function waiting() {
   if (!status().data) return [head("Queue"), pending(status())];
   const q = hasLeader() ? queue() : null, pool = status().data?.state?.pool;
-  const unknown = q ? upgradeNote(q) : "The queue order is unavailable because the cluster has no leader. ";
-  if (!q || unknown) return head("Queue", prose(unknown || ""), h("a", { href: ALL_JOBS + "&status=STATUS_PENDING" }, "Show the pending jobs"));
+  if (!q) {
+    return head("Queue", "The queue order is unavailable because the cluster has no leader. ",
+      h("a", { href: ALL_JOBS + "&status=STATUS_PENDING" }, "Show the pending jobs"));
+  }
   if (!q.data || q.error) return [head("Queue"), pending(q)];
   const { worlds = [], deferred = [], totalDeferred = 0, fair, nextPageToken, holders, forecastStatus } = q.data;
   const total = q.data.totalFolded ?? q.data.total ?? 0, rows = [...worlds, ...deferred];
@@ -97,7 +93,7 @@ function waiting() {
       pool?.slots && `${count(pool.usedSlots)} of ${plural(pool.slots, "slot")} in use. `,
       totalDeferred > 0 && `${plural(totalDeferred, "job is", "jobs are")} held or delayed. `,
       `Jobs are ordered by priority, then ${fair ? "recent usage, then " : ""}age.`),
-    hasRules7() && schedule(),
+    schedule(),
     rows.length > 0 && table("queue", ["Job", "Needs", "Owner", "Team", "Waited", "Starts", "Why"], rows.map(row)),
     (hasMore || total > worlds.length) && h("p", { class: "note" }, prose(hasMore ? "There are more jobs. `muster queue` lists them."
       : plural(total - worlds.length, "waiting job belongs", "waiting jobs belong") + " to other teams.")),

@@ -6,7 +6,7 @@
 import { call } from "./api.js";
 import { card, chip, dim, link, notes, pending } from "./parts.js";
 import { h } from "./preact.js";
-import { query, withPool } from "./source.js";
+import { query } from "./source.js";
 import { hostLink, jobLink, option, redraw, worldLink } from "./state.js";
 import { clockText, count, jobName, plural, teamName } from "./words.js";
 
@@ -142,7 +142,7 @@ function picture(timeline) {
 }
 
 export function schedule() {
-  const request = { pageSize: 1, ...withPool(), timeline: { spanNs: String(3600e9 * Number(SPANS.find(([hours]) => hours === option("hours"))?.[0] ?? 0)) } };
+  const request = { pageSize: 1, withPool: true, timeline: { spanNs: String(3600e9 * Number(SPANS.find(([hours]) => hours === option("hours"))?.[0] ?? 0)) } };
   const q = query("timeline", { args: request, aside: true }, () => call("SystemService/Queue", request)), timeline = q.data?.timeline;
   // A large pool changes all the time, and its sums hardly do. The first forecast may take a moment.
   const isLarge = timeline?.rows?.some(isSum);

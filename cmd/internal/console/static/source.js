@@ -194,10 +194,6 @@ export const mayReadOutput = w => Boolean(w.spec?.exec && me().mayReadOutput) &&
 
 export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
 export const hasLeader = () => Boolean(status().data?.leader?.node);
-/** Older rules refuse requests for forecasts, for the queue's overview, and for other teams' jobs. */
-export const hasRules7 = () => (status().data?.state?.machineVersion ?? 0) >= 7;
-export const withForecast = () => hasRules7() ? { forecast: true } : {};
-export const withPool = () => hasRules7() ? { withPool: true } : {};
 
 /** @param {Methods["SystemService/View"][0]} filter */
 export async function readWorlds(filter) {
@@ -241,12 +237,12 @@ export function hostFilter(text) {
 }
 
 /** @param {string} key @param {Methods["SystemService/Hosts"][0]} filter */
-export const hosts = (key, filter, most = PAGE) => query(key, { args: [filter, withPool()], on: () => true }, async () => {
+export const hosts = (key, filter, most = PAGE) => query(key, { args: filter, on: () => true }, async () => {
   /** @type {Host[]} */
   const list = [];
   let page = /** @type {Methods["SystemService/Hosts"][1]} */ ({});
   do {
-    page = await call("SystemService/Hosts", { ...filter, ...withPool(), stale: true, pageSize: most - list.length, pageToken: page.nextPageToken });
+    page = await call("SystemService/Hosts", { ...filter, withPool: true, stale: true, pageSize: most - list.length, pageToken: page.nextPageToken });
     list.push(...page.hosts ?? []);
   } while (page.nextPageToken && list.length < most);
   return { list, more: Boolean(page.nextPageToken) };

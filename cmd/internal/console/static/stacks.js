@@ -48,8 +48,7 @@ const group = ({ ranks = [], example }, index, unit) => h("details", { key: rank
 /** Shows the ranks with equal stacks together. The leader puts the odd ones first. @param {World} w */
 export function groupedStacks(w) {
   const q = dump(w);
-  // A leader of an older release forms no groups.
-  const groups = q.data?.groups ?? q.data?.ranks?.map(example => ({ ranks: [example.rank ?? 0], example })) ?? [];
+  const groups = q.data?.groups ?? [];
   return h("section", { class: "card focus stacks" },
     h("div", { class: "line" },
       h("h2", null, "Stacks, outliers first"),

@@ -3,10 +3,10 @@
 // The servers decide which jobs need their owners, in JobSummary.trouble. Those come first, by the
 // GPUs that they waste. A job that has ended needs nobody.
 import { accountCard } from "./account.js";
-import { call, refusal } from "./api.js";
+import { call } from "./api.js";
 import { bar, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, prose, state, table } from "./parts.js";
 import { h } from "./preact.js";
-import { PAGE, hasLeader, hostFilter, query, readWorlds, status, withForecast, withPool } from "./source.js";
+import { PAGE, hasLeader, hostFilter, query, readWorlds, status } from "./source.js";
 import { ALL_JOBS, jobLink, option, worldLink } from "./state.js";
 import {
   SOLE_WORLD, STATUS, TROUBLE, bytes, count, duration, inUnits, isFinal, jobName, lookOf, plain, plural, since, startText, timeText, unitOf,
@@ -78,18 +78,14 @@ const urgency = job => URGENT.includes(lookOf(job)) ? URGENT.indexOf(lookOf(job)
 /** @param {Summary} a @param {Summary} b */
 const byUrgency = (a, b) => (b.trouble?.gpus ?? 0) - (a.trouble?.gpus ?? 0) || urgency(a) - urgency(b);
 
-/** Returns null without a leader, or if its release does not know the request. @param {JobFilter} request */
+/** Returns null without a leader. @param {JobFilter} request */
 async function readSummaries(request) {
-  try {
-    for (let list = [], pageToken; hasLeader();) {
-      /** @type {Methods["JobService/ListJobs"][1]} */
-      const page = await call("JobService/ListJobs", { ...request, pageToken });
-      list.push(...page.jobs ?? []);
-      pageToken = page.nextPageToken;
-      if (!pageToken || list.length > PAGE) return { list, more: Boolean(pageToken) };
-    }
-  } catch (error) {
-    if (refusal(error).code !== "unimplemented") throw error;
+  for (let list = [], pageToken; hasLeader();) {
+    /** @type {Methods["JobService/ListJobs"][1]} */
+    const page = await call("JobService/ListJobs", { ...request, pageToken });
+    list.push(...page.jobs ?? []);
+    pageToken = page.nextPageToken;
+    if (!pageToken || list.length > PAGE) return { list, more: Boolean(pageToken) };
   }
   return null;
 }
@@ -122,7 +118,7 @@ export function troubledJobs(mine) {
   const q = query("troubled " + mine, { args: hasLeader() }, () => readSummaries({ mine, onlyTroubled: true, brief: true }));
   const list = q.data?.list ?? [];
   q.options.every = list.length > PAGE ? 60_000 : 5000;
-  return list.filter(job => job.trouble); // an older leader may ignore the filter
+  return list;
 }
 
 /** @param {boolean} mine @param {number} days */
@@ -139,7 +135,7 @@ export function jobList() {
   const days = DAYS.includes(option("days")) ? Number(option("days")) : 1;
   const statuses = STATUSES.filter(s => s === option("status"));
   const request = {
-    mine, labels, statuses, patterns: nameContains ? [`*${nameContains}*`] : [], endedWithinNs: String(days * 86_400e9), ...withForecast(), ...withPool(),
+    mine, labels, statuses, patterns: nameContains ? [`*${nameContains}*`] : [], endedWithinNs: String(days * 86_400e9), forecast: true, withPool: true,
   };
   // Steps and the reasons of the scheduler cause no events, so the list is also polled.
   const q = query("jobs", { args: [request, hasLeader()], on: e => Boolean(e.job || e.world), every: 5000 }, () => read(request));
@@ -148,7 +144,7 @@ export function jobList() {
   if (list.length > 5 * PAGE) Object.assign(q.options, { on: undefined, every: 30_000 });
   const shown = [false, true].flatMap(hasEnded => list.filter(job => isFinal(job.status) === hasEnded).slice(0, PAGE));
   return [
-    partial ? head("Jobs", "The full list needs a leader that runs this release. Showing only active jobs, for all owners.") : [
+    partial ? head("Jobs", "The full list needs a leader. Showing only active jobs, for all owners.") : [
       listHead(mine, days),
       h("div", { class: "line" },
         h("div", { class: "chips" }, chip("all", "", "Mine"), chip("all", "1", "All")),
@@ -164,7 +160,7 @@ export function jobList() {
 
 /** Queries what a name means. @param {string} name @param {string} generation */
 export const findJob = (name, generation) => hasLeader()
-  ? query(`find ${name} ${generation}`, { every: 5000 }, () => call("JobService/FindJob", { name, generation: generation || "0", ...withForecast() })) : null;
+  ? query(`find ${name} ${generation}`, { every: 5000 }, () => call("JobService/FindJob", { name, generation: generation || "0", forecast: true })) : null;
 
 /**
  * Shows a job or a task that has no page of its own, or else nothing.

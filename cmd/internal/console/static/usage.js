@@ -1,9 +1,8 @@
 // The hours for which teams and their users have held GPUs and slots.
 import { PARTS, breakdown } from "./account.js";
 import { call, now } from "./api.js";
-import { card, chip, dim, grid, head, notes, pending, prose, swatch } from "./parts.js";
+import { card, chip, dim, grid, head, notes, pending, swatch } from "./parts.js";
 import { h } from "./preact.js";
-import { upgradeNote } from "./queue.js";
 import { query } from "./source.js";
 import { option } from "./state.js";
 import { capital, teamName } from "./words.js";
@@ -72,7 +71,7 @@ function cells(list, measure, lost) {
 /** @param {Usage[]} list */
 const busy = list => sum(list, "sampledGpuMs") > 0 && whole.format(100 * sum(list, "busyGpuMs") / sum(list, "sampledGpuMs")) + "%";
 
-/** Shows the sum of the accounts, and then each. Older rules have kept none. @param {Usage[]} totals */
+/** Shows the sum of the accounts, and then each. Old records have none. @param {Usage[]} totals */
 function accounts(totals) {
   const list = totals.filter(u => u.gpuAccount?.totalMs);
   if (!list.length) return null;
@@ -130,8 +129,7 @@ export function Usage() {
   // As for `muster usage --since`, the day on which the period begins counts whole.
   const period = PERIODS.find(n => n === Number(option("days"))) ?? USUAL_PERIOD, first = Math.floor(now() / DAY) - period;
   const q = query("usage " + period, { args: first }, () => call("SystemService/Usage", { sinceUnixMs: String(first * DAY), stale: true }));
-  const totals = q.data?.totals ?? [], gpus = sum(totals, "gpuMs"), old = upgradeNote(q);
-  if (old) return head("Usage", prose(old));
+  const totals = q.data?.totals ?? [], gpus = sum(totals, "gpuMs");
   return [
     head(totals.length ? `${gpus ? hours(gpus) + " GPU hours and " : ""}${hours(sum(totals, "slotMs"))} slot hours.` : "Usage",
       `Since ${date(first)}. Days are in UTC.`),

@@ -1,7 +1,7 @@
 // States, times and causes in the words of the command line.
 import { fromBase64, now, withoutBidi } from "./api.js";
 
-export { inUnits } from "./old_texts.js";
+export { inUnits } from "./wording.js";
 
 /** @type {(kind: Kind, sign: string, word: string) => Look} */
 export const look = (kind, sign, word) => ({ kind, sign, word });

@@ -5,7 +5,7 @@ import { call } from "./api.js";
 import { curves } from "./curves.js";
 import { eventList, lines } from "./events.js";
 import { members } from "./members.js";
-import { causeLines, isQueueNote } from "./old_texts.js";
+import { causeLines } from "./wording.js";
 import { atFlag, lastLines, output } from "./output.js";
 import { button, card, chip, copy, dim, facts, folded, head, labels, link, next, pending, pill, prose, sign, state } from "./parts.js";
 import { h } from "./preact.js";
@@ -92,7 +92,7 @@ function why(w, isLatest, m, explained) {
   const mayAct = mayChange(w), exec = w.spec?.exec;
   const queued = (statusOf(w) === "STATUS_PENDING" || explained?.missingPlaces) && turn(w);
   // Only the leader's explanation has a note on the queue, so that has a row of its own.
-  const notes = explained?.notes?.filter(note => !queued || !isQueueNote(note, explained.queueNote))
+  const notes = explained?.notes?.filter(note => !queued || note !== explained.queueNote)
     .filter(note => note !== w.trouble?.text).map(note => inUnits(unit, note));
   // A job that only reports its stall stays Live, so its notes must not hide below the output.
   const isLive = statusOf(w) === "STATUS_LIVE";

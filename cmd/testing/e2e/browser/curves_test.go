@@ -229,11 +229,6 @@ func TestCurves_Absent(t *testing.T) {
 			p.miss(".curves, .stacks, .output", "")
 		}
 		p.miss(".spent", "")
-
-		p = s.logIn(answering("Stats", 501, `() => ({ code: "unimplemented", message: "refused" })`))
-		p.visit("#/w/train")
-		p.see(".why .output", "rank 0 of 4")
-		p.miss(".curves", "")
 	})
 }
 

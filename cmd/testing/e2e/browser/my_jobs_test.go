@@ -102,15 +102,3 @@ func TestJobList(t *testing.T) {
 		p.see(".note", "pattern")
 	})
 }
-
-// TestJobsOfOldLeader: during an upgrade, the leader may have no summaries.
-func TestJobsOfOldLeader(t *testing.T) {
-	t.Parallel()
-	play(t, func(s *stage) {
-		s.muster("submit --name sweep --array 0-9 --export NONE -- true")
-		p := s.enter(answering("ListJobs|FindJob", 501, `() => ({ code: "unimplemented", message: "refused" })`))
-		p.see(".lead", "needs a leader that runs this release")
-		p.click(".jobs a", "sweep")
-		p.see(".head", "10 waiting")
-	})
-}

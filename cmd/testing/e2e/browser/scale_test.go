@@ -160,8 +160,8 @@ func TestManyWorlds(t *testing.T) {
 		p.click(".jobs a", "latest")
 		p.see("h1", "latest")
 
-		withOldLeader := s.enter(answering("ListJobs", 501, `() => ({ code: "unimplemented", message: "refused" })`))
-		withOldLeader.see(".note", "There are more jobs. Use the search")
+		withoutLeader := s.enter(noLeader)
+		withoutLeader.see(".note", "There are more jobs. Use the search")
 	})
 }
 

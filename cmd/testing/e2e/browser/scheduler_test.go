@@ -195,16 +195,15 @@ func TestUsageChart(t *testing.T) {
 	})
 }
 
-// TestOldRules: a cluster in an upgrade refuses the calls of both pages.
-func TestOldRules(t *testing.T) {
+// noLeader makes a page take the cluster for one without a leader.
+var noLeader = answering("Status", 200, `() => ({ state: {} })`)
+
+func TestQueueWithoutLeader(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *stage) {
-		p := s.logIn(answering("Queue|Teams|Usage", 501, `() => ({ code: "unimplemented", message: "refused" })`))
-		for _, page := range []string{"#/usage", "#/queue"} {
-			p.visit(page)
-			p.see(".lead", "rules version 1", "muster status")
-			p.miss("main", "Refused")
-		}
+		p := s.logIn(noLeader)
+		p.visit("#/queue")
+		p.see(".lead", "has no leader")
 		p.click(".lead a", "Show the pending jobs")
 		p.at(allJobs + "&status=STATUS_PENDING")
 	})
