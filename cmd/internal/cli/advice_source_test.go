@@ -157,7 +157,7 @@ var notForBatchJobs = []string{
 	// About other commands.
 	"by an update", "its 'muster run'",
 	// A node reports the end by a warning itself, and ForBatchScript has the words that it replaces.
-	"(--warn) has ended it", "shared_old_texts.go",
+	"(--warn) has ended it", "shared_wording.go",
 }
 
 func TestAdvice_SuitsBatchJobs(t *testing.T) {
