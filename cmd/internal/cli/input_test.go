@@ -110,7 +110,7 @@ func TestInput_GivesTheSameWorld(t *testing.T) {
 
 	code, out, errs := muster(t, "--servers", "https://"+address+"/, ", "-o", "JSON", "world", "create", "w", "--procs", "010",
 		"--label", "zones=x,y,a=1", "--on", "gpu = h100", "--restart", "ALL", "--backoff", "1sec-5min", "--give-up-on", "64-65 2",
-		"--hang-after", "5 min, start=01:30:00", "--on-hang", "Restart", "--stop-signal", "sigusr1", "--proc-timeout", "2-00:00:00",
+		"--hang-after", "5 min, start=01:30:00", "--on-hang", "Restart", "--stop-signal", "sigusr1", "--grace", "2-00:00:00",
 		"--eviction", "Never", "--cwd=~/job", "--env", "A=b,c=d", "--ready", "JOIN", "--on-failure", "Keep", "--replace=yes", "--", "p")
 	require.Equal(t, base.ExitDone, code, errs)
 	clean.Meta, f.upserted.Meta = nil, nil

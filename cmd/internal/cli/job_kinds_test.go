@@ -334,7 +334,7 @@ var commandRows = []commandRow{
 // takeNoJob lists all other commands. A group stands for the commands in it.
 var takeNoJob = []string{
 	"access", "alarm", "attend", "batch-node", "bench", "cluster", "cordon", "debug", "dev", "drain", "health", "host", "hosts", "job list", "job schema",
-	"keep", "links", "login", "logout", "mpirun", "pin-image", "run", "sacctmgr", "salloc", "secret", "server", "setup", "shell", "shim", "sinfo",
+	"keep", "links", "login", "logout", "mpirun", "pin-image", "run", "sacctmgr", "salloc", "secret", "server", "setup", "shell", "sinfo",
 	"ssh-config", "ssh-server", "start", "state", "status", "stop", "team", "ui", "uncordon", "usage", "version", "whoami", "world create", "world list",
 }
 

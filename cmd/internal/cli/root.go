@@ -63,8 +63,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	if len(c.Args) > 0 {
 		addCommands(c, root, func(name string) bool { return name == c.Args[0] })
 	}
-	isComplete := !root.HasSubCommands()
-	if isComplete {
+	if !root.HasSubCommands() {
 		addCommands(c, root, func(string) bool { return true })
 	}
 	for _, s := range sections() {
@@ -72,7 +71,6 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	}
 	root.SetHelpCommandGroupID("Tools")
 	root.SetCompletionCommandGroupID("Tools")
-	addFormerNames(root, isComplete)
 	root.SetFlagErrorFunc(explainFlagError)
 	return root
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -17,14 +16,8 @@ func TestRoot_BuildsOnlyTheNamedCommand(t *testing.T) {
 		}
 		return texts
 	}
-	all := newRoot(&base.Globals{}).Commands()
-	for _, want := range all {
+	for _, want := range newRoot(&base.Globals{}).Commands() {
 		got := newRoot(&base.Globals{Args: []string{want.Name()}}).Commands()
-		isGone := slices.ContainsFunc(formerNames, func(n formerName) bool { return n.String() == want.Name() })
-		if isGone {
-			require.Len(t, got, len(all))
-			continue
-		}
 		require.Equal(t, 1, len(got), "sections has another name for %s", want.Name())
 		require.Equal(t, usages(want), usages(got[0]))
 	}

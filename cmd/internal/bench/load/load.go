@@ -18,8 +18,6 @@ const progressInterval = 5 * time.Second
 type Callers struct {
 	Number   int
 	Duration time.Duration
-	// Calls ends the measurement after so many calls; 0 means no limit.
-	Calls int
 	// Batch is the number of operations in one call; 0 means 1.
 	Batch int
 	// CPU, if not nil, returns the processor time that the servers have used so far, in seconds.
@@ -39,8 +37,8 @@ type Result struct {
 	Samples []time.Duration `json:"-"`
 }
 
-// Run repeats call in each caller until Duration is over, Calls is reached, or a call fails. caller
-// is the index of the caller, and n numbers the calls of all callers. Both start at 0.
+// Run repeats call in each caller until Duration is over, or a call fails. caller is the index of
+// the caller, and n numbers the calls of all callers. Both start at 0.
 func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller, n int) error) (result Result, err error) {
 	batch := max(c.Batch, 1)
 	if c.CPU == nil {
@@ -61,9 +59,6 @@ func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller,
 			for callCtx.Err() == nil && time.Since(start) < c.Duration {
 				sent := time.Now()
 				n := int(calls.Add(1) - 1)
-				if c.Calls > 0 && n >= c.Calls {
-					break
-				}
 				if err := call(callCtx, i, n); err != nil {
 					return err
 				}

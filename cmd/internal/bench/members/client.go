@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// DefaultConnections is the number of connections of Dial.
-	DefaultConnections = 8
+	// connections is the number of connections to the leader.
+	connections = 8
 	// longLease keeps members alive that never report.
 	longLease = 10 * time.Minute
 	// joinLimit limits a join with all its attempts, and retryPause is the time between two of them.
@@ -37,9 +37,8 @@ const (
 type Client struct {
 	Cluster *client.Cluster
 
-	cfg         client.Config
-	sdk         *client.Client
-	connections int
+	cfg client.Config
+	sdk *client.Client
 
 	mu     sync.Mutex
 	leader string // address
@@ -50,17 +49,12 @@ type Client struct {
 
 // Dial connects to the leader of a cluster. Close the client to remove what it created.
 func Dial(ctx context.Context, cfg client.Config) (*Client, error) {
-	return DialWith(ctx, cfg, DefaultConnections)
-}
-
-// DialWith is Dial with a number of connections.
-func DialWith(ctx context.Context, cfg client.Config, connections int) (*Client, error) {
 	debug.SetGCPercent(800) // collect less often, to leave the processors to local servers
 	sdk, err := client.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{Cluster: sdk.Cluster(), cfg: cfg, sdk: sdk, connections: connections}
+	c := &Client{Cluster: sdk.Cluster(), cfg: cfg, sdk: sdk}
 	if err := c.findLeader(ctx); err != nil {
 		return nil, errors.Join(err, sdk.Close())
 	}
@@ -83,7 +77,7 @@ func (c *Client) findLeader(ctx context.Context) error {
 	}
 	c.conns = nil
 	c.leader = leader.GetAddress()
-	for range c.connections {
+	for range connections {
 		conn, err := c.cfg.NewConn(c.leader,
 			// Fix the window sizes. With dynamic windows, gRPC sends a ping after nearly every message.
 			grpc.WithStaticStreamWindowSize(1<<20), grpc.WithStaticConnWindowSize(4<<20))

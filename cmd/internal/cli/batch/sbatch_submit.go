@@ -18,7 +18,7 @@ import (
 
 // notInMusterLines has the flags of submit that an option of sbatch replaces, or that make no sense
 // for a batch script.
-const notInMusterLines = `procs shape open procs-per-host distinct-hosts gpus devices cpus memory time warn cwd export array
+const notInMusterLines = `procs shape procs-per-host distinct-hosts gpus devices cpus memory time warn cwd export array
 	name replace file wait dry-run store-script log-file error-file hosts avoid-hosts whole-hosts requeue
 	signal-to no-torchrun standby mpi mpirun jax ready master-port address hold begin`
 

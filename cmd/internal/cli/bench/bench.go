@@ -17,9 +17,6 @@ import (
 
 const durationUsage = "duration of the measurement"
 
-// maxBenchConnections is the number of ports from which a machine can connect to one server.
-const maxBenchConnections = 1<<16 - 1
-
 func New(c *base.Globals) *cobra.Command {
 	return base.Group("bench", "Benchmark a cluster", newBenchJoins(c), newBenchReports(c), newBenchFailover(c))
 }
@@ -31,11 +28,6 @@ func benchCluster(c *base.Globals, cmd *cobra.Command, callers load.Callers, ope
 	if callers.Number < 1 || callers.Duration < time.Millisecond {
 		return parse.Usagef("%d callers for %v: give at least 1, and a duration such as 10s", callers.Number, callers.Duration)
 	}
-	connections, _ := cmd.Flags().GetInt("connections") // cli/renamed.go defines these hidden flags.
-	keep, _ := cmd.Flags().GetBool("keep")
-	if connections < 1 || connections > maxBenchConnections {
-		return parse.Usagef("--connections %d: give 1 to %d", connections, maxBenchConnections)
-	}
 	muster, err := c.NewClient(c.Access)
 	if err != nil {
 		return err
@@ -43,17 +35,13 @@ func benchCluster(c *base.Globals, cmd *cobra.Command, callers load.Callers, ope
 	defer muster.Close()
 	cfg := c.Access
 	cfg.Servers = muster.Servers()
-	m, err := members.DialWith(cmd.Context(), cfg, connections)
+	m, err := members.Dial(cmd.Context(), cfg)
 	if err != nil {
 		return err
 	}
 	callers.Progress = cmd.ErrOrStderr()
 	result, err := measure(m, cmd.Context(), callers)
-	finish := m.Close
-	if keep {
-		finish = m.Disconnect // Unlike Close, this leaves the members and their worlds in the cluster.
-	}
-	if err := errors.Join(err, finish()); err != nil {
+	if err := errors.Join(err, m.Close()); err != nil {
 		return err
 	}
 	return c.Printer(cmd).Value(result, func(t *render.Buffer) {

@@ -9,7 +9,6 @@ import (
 	"muster/cmd/internal/bench/members"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
-	"muster/cmd/internal/parse"
 )
 
 func newBenchJoins(c *base.Globals) *cobra.Command {
@@ -22,10 +21,6 @@ nodes must store. The members join a new world, which is removed afterwards.`,
 		Example: "  muster bench joins\n  muster bench joins --callers 1 --duration 1s",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			callers.Calls, _ = cmd.Flags().GetInt("count") // cli/renamed.go defines this hidden flag.
-			if callers.Calls < 1 && cmd.Flags().Changed("count") {
-				return parse.Usagef("--count %d: give at least 1", callers.Calls)
-			}
 			return benchCluster(c, cmd, callers, "joins", (*members.Client).Joins)
 		},
 	}

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,9 +11,6 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 )
-
-// maxReportMessages limits the concurrent messages of a session. Each message needs its own world.
-const maxReportMessages = 256
 
 func newBenchReports(c *base.Globals) *cobra.Command {
 	var callers load.Callers
@@ -31,13 +27,7 @@ join a new world, which is removed afterwards.`,
 			if procs < 1 {
 				return parse.Usagef("--procs %d: give at least 1", procs)
 			}
-			perMessage, _ := cmd.Flags().GetInt("per-message") // cli/renamed.go defines this hidden flag.
-			perMessage = cmp.Or(perMessage, procs)
-			if perMessage < 0 || (procs-1)/perMessage >= maxReportMessages {
-				return parse.Usagef("--per-message %d: give 0 for all, "+
-					"or enough to fit %d procs in %d messages", perMessage, procs, maxReportMessages)
-			}
-			return benchCluster(c, cmd, callers, "reports", members.Reports(procs, perMessage))
+			return benchCluster(c, cmd, callers, "reports", members.Reports(procs, procs))
 		},
 	}
 	flagdef.Int(cmd, &callers.Number, "sessions", 256, "number of concurrent sessions")

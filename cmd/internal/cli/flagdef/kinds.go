@@ -68,15 +68,6 @@ func Var(cmd *cobra.Command, p pflag.Value, name, usage string, marks ...Mark) {
 	setMarks(cmd.Flags(), name, marks)
 }
 
-// Alias declares a second name for a flag of cmd.
-func Alias(cmd *cobra.Command, name, original string) {
-	flag := cmd.Flags().VarPF(cmd.Flags().Lookup(original).Value, name, "", "")
-	if v, ok := flag.Value.(*value); ok { // warnings quote the name that was typed
-		flag.Value = v.Value
-		v.attach(cmd, flag)
-	}
-}
-
 // kind returns a Kind that declares its flag with a method of pflag, and wraps it in a parser.
 func kind[T any](define func(*pflag.FlagSet, *T, string, string, T, string), with parser) Kind[T] {
 	return func(cmd *cobra.Command, p *T, name string, initial T, usage string, marks ...Mark) {

@@ -51,7 +51,7 @@ var submitFlags = sync.OnceValue(func() *pflag.FlagSet {
 })
 
 // topKeys returns the keys at the top of a job file: five that only files have, and the flags of
-// submit that are neither hidden nor restricted to the command line.
+// submit that are not restricted to the command line.
 var topKeys = sync.OnceValue(func() jobKeys {
 	keys := jobKeys{
 		"command":      {form: formCommand, usage: "program and arguments as a list, or a script for sh"},
@@ -61,7 +61,7 @@ var topKeys = sync.OnceValue(func() jobKeys {
 		"roles":        {form: formRoles, usage: "roles of the job, keyed by name (default: a single role named main)", isWholeJob: true},
 	}
 	submitFlags().VisitAll(func(flag *pflag.Flag) {
-		if flag.Hidden || specflags.CommandLineOnly.IsOn(flag) {
+		if specflags.CommandLineOnly.IsOn(flag) {
 			return
 		}
 		keys[flag.Name] = jobKey{

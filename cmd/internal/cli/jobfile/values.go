@@ -65,7 +65,7 @@ func commandLineValues(cmd *cobra.Command, commandLine []string) jobValues {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlagSet(cmd.Flags())
 	_ = flags.ParseAll(commandLine, func(flag *pflag.Flag, text string) error { // cobra has accepted it
-		if _, isKey := topKeys()[flag.Name]; isKey || flag.Name == "open" { // --open is kept to be refused
+		if _, isKey := topKeys()[flag.Name]; isKey {
 			values[flag.Name] = jobValue{texts: append(values[flag.Name].texts, text)}
 		}
 		return nil

@@ -81,5 +81,6 @@ join through the SDK.`,
 		},
 	}
 	f.Register(cmd)
+	f.RegisterOpen(cmd)
 	return cmd
 }

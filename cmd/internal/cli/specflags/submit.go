@@ -112,7 +112,6 @@ func (f *Submit) Register(cmd *cobra.Command) {
 		"(default: your current directory, the job file's directory, or the uploaded copy with --upload)"
 	cmd.Flags().Lookup("procs").Usage = "total number of ranks (not the number per machine, as it is in 'muster run')"
 	base.DescribeDefault(cmd, "procs", "1")
-	_ = cmd.Flags().MarkHidden("open") // submit only refuses it, since it excludes a program
 }
 
 // Request checks the flags and the command, and builds the request for a world, without its upload.
@@ -125,7 +124,7 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 		return nil, err
 	}
 	given := cmd.Flags().Changed
-	if !given("procs") && !given("shape") && !given("open") {
+	if !given("procs") && !given("shape") {
 		_ = cmd.Flags().Set("procs", "1") // a valid value
 	}
 	here, err := workingDirectory()

@@ -41,7 +41,6 @@ func (f *World) Register(cmd *cobra.Command) {
 		"total number of ranks (not the number per machine, as it is in 'muster run'), or MIN:MAX for as many as fit",
 		sizeHelp.At(10), ShortHelp.At(20))
 	base.DescribeDefault(cmd, "procs", "none")
-	flagdef.Bool(cmd, &f.open, "open", false, "allow any number of procs to join", NotForShell.At(230))
 	flagdef.Uint32(cmd, &f.procsPerHost, "procs-per-host", 0,
 		"number of ranks that run together on one host; these groups share a host only if too few hosts have free capacity "+
 			"(default: one group per host, with few hosts and equally sized groups if possible)", sizeHelp.At(20))
@@ -74,7 +73,8 @@ func (f *World) Register(cmd *cobra.Command) {
 	flagdef.Var(cmd, &f.eviction, "eviction",
 		"time that the job may stay unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
 	flagdef.Var(cmd, &f.delivery, "delivery-timeout",
-		"timeout for a message between ranks that use the Go SDK; must be at least --lease (default: the cluster's setting)")
+		"timeout for a message between ranks that use the Go SDK; must be at least --lease (default: the cluster's setting)",
+		NotForShell.At(255))
 	f.procTimeout.IsGrace = true
 	flagdef.Var(cmd, &f.procTimeout, "grace", WorldGraceUsage, timeHelp.At(40))
 	flagdef.Bool(cmd, &f.replace, "replace", false, "replace an ended job of the same name with a new generation",
@@ -97,6 +97,11 @@ func (f *World) Register(cmd *cobra.Command) {
 	flagdef.Bool(cmd, &f.private, "private", false,
 		"hide the job's output, stacks, command line and environment variables from your team; only you and administrators can see them",
 		WholeJob, needsProgram)
+}
+
+// RegisterOpen adds --open, for a command whose world need not have a program.
+func (f *World) RegisterOpen(cmd *cobra.Command) {
+	flagdef.Bool(cmd, &f.open, "open", false, "allow any number of procs to join")
 }
 
 // Request checks the flags and arguments. The cluster checks its own limits.

@@ -64,7 +64,6 @@ another reason, such as a preemption or a restore. The job is never requeued.`,
 	for _, flag := range specflags.NotForShell.Flags(cmd.Flags()) {
 		flag.Hidden = true
 	}
-	cmd.Flag("delivery-timeout").Hidden = true // a shell sends no messages, but released commands pass it
 	cmd.Flag("name").Usage = "job name, in which %j is replaced by the job number (default: shell-%j)"
 	cmd.Flag("cwd").Usage = "working directory of the shell (default: your current directory, or the uploaded copy with --upload)"
 	cmd.Flag("image").Usage = "container image to run the shell in: a registry reference, or a path such as ./train.sif"
