@@ -12,20 +12,25 @@ import (
 	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
+	"muster/transport/rpcstatus"
 )
 
-// fakeJobs answers every name and every selection with one completed job.
+// fakeJobs answers every selection with one completed job, and with hasJobs also every name.
 type fakeJobs struct {
 	musterv1grpc.UnimplementedJobServiceServer
-	lacksLeader bool
+	hasJobs     bool
+	lacksLeader bool // FindJob never answers
 }
 
 var completedJob = &musterv1.JobSummary{Job: "train", Kind: musterv1.JobSummary_KIND_WORLD, Status: musterv1.Status_STATUS_COMPLETED}
 
-func (f fakeJobs) FindJob(ctx context.Context, _ *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
+func (f fakeJobs) FindJob(ctx context.Context, req *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
 	if f.lacksLeader {
 		<-ctx.Done()
 		return nil, ctx.Err()
+	}
+	if !f.hasJobs {
+		return nil, rpcstatus.New(musterv1.Reason_REASON_NOT_FOUND, "there is no job %s", req.Name)
 	}
 	return &musterv1.FindJobResponse{Job: completedJob}, nil
 }
@@ -55,23 +60,4 @@ func TestWatch_NeedsNoLeader(t *testing.T) {
 	assert.Eventually(t, func() bool { return strings.Contains(out.String(), " 100 train") }, need.Patience, 10*time.Millisecond)
 	cancel()
 	assert.Equal(t, base.ExitDone, <-done, out.String())
-}
-
-// This fake lacks FindJob and ListJobs, as released servers do.
-func TestAnyJob_OlderServers(t *testing.T) {
-	t.Parallel()
-	address := (&fake{}).serve(t)
-	for line, advice := range map[string]string{
-		"jobs":          "or use 'muster world list'",
-		"wait train":    "or use 'muster job wait'",
-		"cancel train":  "or use 'muster job stop'",
-		"cancel --mine": "or use 'muster job stop'",
-		"again train":   "or use 'muster world run-again'",
-		"ps 42":         "or use the full name",
-		"ps absent":     "there is no job absent",
-	} {
-		code, _, errs := muster(t, append(strings.Fields(line), "--servers", address)...)
-		assert.Equal(t, base.ExitFailed, code, line)
-		assert.Contains(t, errs, advice, line)
-	}
 }

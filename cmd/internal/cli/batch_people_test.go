@@ -3,15 +3,10 @@ package cli
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"muster/cmd/internal/node"
-	"muster/transport/tlsconf"
 )
 
 // scriptWithFlags returns the path of a batch script with one #MUSTER line.
@@ -30,24 +25,6 @@ func TestScontrol_OnlyAnOperatorChangesTheLimitOfAColleague(t *testing.T) {
 		code, _, errs := muster(t, "--servers", p.server, "scontrol", "update", "TimeLimit=7", "JobId="+id)
 		assert.Equal(t, role == "operator", code == 0, "%s: %s", role, errs)
 		assert.Equal(t, want, p.must(t, "squeue -h -o %l -j "+id), role)
-	}
-}
-
-func TestSbatch_WarnsIfOlderRulesShowAPrivateComment(t *testing.T) {
-	t.Parallel()
-	secret := filepath.Join(t.TempDir(), "secret")
-	require.NoError(t, tlsconf.WritePrivate(secret, tlsconf.NewSecret().Text()))
-	keys, _, err := tlsconf.FindKeyring(secret)
-	require.NoError(t, err)
-	require.NoError(t, keys.Reload())
-	for rules, warns := range map[uint32]bool{4: true, 5: false} {
-		local, err := node.StartLocal(1, 0, "", node.Config{Logger: hclog.NewNullLogger(), Keys: keys, Rules: rules})
-		require.NoError(t, err)
-		t.Cleanup(local.Close)
-		p := &kindsPool{server: local.Addresses[0], secret: secret}
-		code, _, errs := muster(t, p.args("sbatch --export NONE --comment plan "+scriptWithFlags(t, "--private"))...)
-		require.Zero(t, code, errs)
-		assert.Equal(t, warns, strings.Contains(errs, "your team can read the --comment"), "rules %d: %s", rules, errs)
 	}
 }
 

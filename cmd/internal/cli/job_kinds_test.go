@@ -282,8 +282,8 @@ var commandRows = []commandRow{
 		{wholeJob + "array task waiting", 0, `^Submitted batch job \d+\n$`},
 		{"replica", 0, `^Submitted batch job \d+\nsbatch: there is no job $id, so this one does not wait for it\n$`},
 	}},
-	{"srun --jobid $id true", sharedJob, []cell{ // the host of this test answers like an older agent
-		{single + "task after", 1, `too old for steps from outside: upgrade it, or use 'muster exec $world'`},
+	{"srun --jobid $id true", sharedJob, []cell{ // the host of this test ends each exec at once
+		{single + "task after", 1, `the job has ended or lost its first node; see 'muster explain $world'`},
 		{"array", 1, `it is an array; name one element`},
 		{"roles", 1, `only a job of sbatch, salloc or srun has steps`},
 		{"waiting", 1, `Job is pending execution`},

@@ -46,10 +46,8 @@ type fake struct {
 	drains    atomic.Int32 // reads of hosts during a drain
 	// ended is the status of the world for clients that wait for it; 0 means that it has not ended.
 	ended musterv1.Status
-	// hasJobs adds fakeJobs. With lacksLeader, their FindJob never answers.
+	// hasJobs and lacksLeader are for its fakeJobs.
 	hasJobs, lacksLeader bool
-	// lacksStats makes it answer Stats as an older release does.
-	lacksStats bool
 }
 
 func (f *fake) UpsertWorld(_ context.Context, req *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
@@ -109,10 +107,7 @@ func (f *fake) Dump(context.Context, *musterv1.DumpRequest) (*musterv1.DumpRespo
 	return &musterv1.DumpResponse{}, nil
 }
 
-func (f *fake) Stats(ctx context.Context, req *musterv1.StatsRequest) (*musterv1.StatsResponse, error) {
-	if f.lacksStats {
-		return f.UnimplementedSystemServiceServer.Stats(ctx, req)
-	}
+func (f *fake) Stats(context.Context, *musterv1.StatsRequest) (*musterv1.StatsResponse, error) {
 	return &musterv1.StatsResponse{}, nil
 }
 
@@ -167,6 +162,10 @@ func (f *fake) FindLeader(context.Context, *musterv1.FindLeaderRequest) (*muster
 	return &musterv1.FindLeaderResponse{MachineVersion: fsm.MachineVersion}, nil
 }
 
+func (f *fake) WhoAmI(context.Context, *musterv1.WhoAmIRequest) (*musterv1.WhoAmIResponse, error) {
+	return &musterv1.WhoAmIResponse{}, nil
+}
+
 func (f *fake) SaveState(_ *musterv1.SaveStateRequest, stream grpc.ServerStreamingServer[musterv1.SaveStateResponse]) error {
 	return stream.Send(&musterv1.SaveStateResponse{Data: []byte("MUSTER01 and so on")})
 }
@@ -219,9 +218,7 @@ func (f *fake) serve(t *testing.T) (address string) {
 	server := grpc.NewServer()
 	musterv1grpc.RegisterSystemServiceServer(server, f)
 	musterv1grpc.RegisterClusterServiceServer(server, f)
-	if f.hasJobs {
-		musterv1grpc.RegisterJobServiceServer(server, fakeJobs{lacksLeader: f.lacksLeader})
-	}
+	musterv1grpc.RegisterJobServiceServer(server, fakeJobs{hasJobs: f.hasJobs, lacksLeader: f.lacksLeader})
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(port.GRPC()) })
 	t.Cleanup(func() {

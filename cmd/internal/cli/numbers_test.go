@@ -8,11 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/node"
 	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -130,23 +128,4 @@ func TestScontrol_KeepsWhatUsersWrote(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, []byte(content), 0o600))
 		assert.Equal(t, "v[1-2]", p.must(t, "scontrol show hostlist "+file))
 	}
-}
-
-func TestNumbers_WorkUnderOlderRules(t *testing.T) {
-	t.Parallel()
-	local, err := node.StartLocal(1, 0, "", node.Config{Logger: hclog.NewNullLogger(), Rules: 4})
-	require.NoError(t, err)
-	t.Cleanup(local.Close)
-	p := &kindsPool{server: local.Addresses[0]}
-	for _, flags := range []string{"--name t-2", "--name t-%j", "--name tasks --array 0-1", "--name next --after 3_1"} {
-		p.must(t, "submit --export NONE "+flags+" -- sleep")
-	}
-	p.expect(t, "cancel 2", 1, `several jobs have the number 2: t-2, t-3`)
-	p.expect(t, "squeue -h -o %i:%r -j 2,5,6,99", 0, `^2:Resources\n3_1:Resources\n6:Dependency\n$`)
-	p.must(t, "scancel 1 2 3")
-	p.expect(t, "squeue -h", 0, `^$`)
-	p.must(t, "again t-2")
-	p.expect(t, "submit --export NONE --after 1 -- sleep", 1, `1 is an earlier run of job t-2`)
-	p.expect(t, "scancel --me", 0, `^$`) // these rules keep no submitter
-	p.expect(t, "squeue -h", 0, `^$`)
 }

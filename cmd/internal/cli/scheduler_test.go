@@ -2,16 +2,13 @@ package cli
 
 import (
 	"context"
-	"net"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
 
 	"muster/cmd/internal/cli/base"
 	musterv1 "muster/proto/muster/v1"
-	"muster/proto/muster/v1/musterv1grpc"
 )
 
 func (*fake) Queue(context.Context, *musterv1.QueueRequest) (*musterv1.QueueResponse, error) {
@@ -65,24 +62,5 @@ func TestScheduler_UsageErrors(t *testing.T) {
 		code, _, errs := muster(t, strings.Fields(line)...)
 		require.Equal(t, base.ExitUsage, code, "%s: %s", line, errs)
 		require.Contains(t, errs, told, line)
-	}
-}
-
-func TestScheduler_OnOldServers(t *testing.T) {
-	t.Parallel()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	server := grpc.NewServer()
-	musterv1grpc.RegisterClusterServiceServer(server, &version1{})
-	go func() { _ = server.Serve(listener) }()
-	defer server.Stop()
-
-	for _, line := range []string{
-		"queue", "usage", "team list", "team set a --gpus 1", "team delete a", "world update w --time 1h",
-		"world create w --procs 1 --gpus 0 -- p",
-	} {
-		code, _, errs := muster(t, strings.Fields("--insecure --servers "+listener.Addr().String()+" "+line)...)
-		require.Equal(t, base.ExitFailed, code, "%s: %s", line, errs)
-		require.Contains(t, errs, "requires rules of version 2", line)
 	}
 }

@@ -8,13 +8,12 @@ import (
 )
 
 func TestStats_Errors(t *testing.T) {
-	withoutStats := (&fake{lacksStats: true}).serve(t)
+	address := (&fake{}).serve(t)
 	for line, want := range map[string]string{
-		"stats train":            "the servers are too old",
 		"stats train/1 --rank 2": "name different ranks",
 		"stats train --last -1s": "negative",
 	} {
-		code, out, errs := muster(t, append(strings.Fields(line), "--servers", withoutStats)...)
+		code, out, errs := muster(t, append(strings.Fields(line), "--servers", address)...)
 		require.NotZero(t, code, line)
 		require.Empty(t, out, line)
 		require.Contains(t, errs, want)

@@ -52,7 +52,7 @@ func (j *job) eventKinds() []musterv1.Event_Kind {
 	if j.spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
 		kinds = append(kinds, musterv1.Event_KIND_ENDED, musterv1.Event_KIND_RESTARTED)
 	}
-	if j.spec.GetTimeLimitNs() != 0 { // Older clusters refuse the kind.
+	if j.spec.GetTimeLimitNs() != 0 {
 		kinds = append(kinds, musterv1.Event_KIND_TIME_LIMIT)
 	}
 	if j.spec.GetElastic() != nil {
@@ -125,7 +125,7 @@ func (n *narrator) readStatus(e *musterv1.Event) error {
 	case musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED:
 		return errLastEvent
 	case musterv1.Status_STATUS_RESTARTING:
-		isPause := e.GetDetail().GetCode() == musterv1.Detail_CODE_PAUSES || saysPause(e)
+		isPause := e.GetDetail().GetCode() == musterv1.Detail_CODE_PAUSES
 		if !isPause {
 			n.cause = e.GetText()
 			n.print("restarting: " + n.cause)

@@ -22,13 +22,15 @@ func TestNarrator(t *testing.T) {
 	}
 	const failed = musterv1.Health_HEALTH_FAILED
 	restarted := &musterv1.Event{Kind: musterv1.Event_KIND_RESTARTED}
+	pause := restarting("attempt 2 begins after a pause of 1s")
+	pause.Detail = &musterv1.Detail{Code: musterv1.Detail_CODE_PAUSES}
 	for name, c := range map[string]struct {
 		events []*musterv1.Event
 		want   []string
 	}{
 		"the same failure twice, with pauses": {
 			[]*musterv1.Event{
-				restarting("rank 1 on a exited with code 1"), restarting("attempt 2 begins after a pause of 1s"),
+				restarting("rank 1 on a exited with code 1"), pause,
 				status(musterv1.Status_STATUS_LIVE, "live"), restarting("rank 1 on a exited with code 1"),
 			},
 			[]string{"muster: restarting: rank 1 on a exited with code 1", "muster: restarting: rank 1 on a exited with code 1"},

@@ -8,16 +8,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// DumpText writes one example rank for each group of ranks with equal stacks. If an older server
-// sends no groups, it writes every rank.
+// DumpText writes one example rank for each group of ranks with equal stacks.
 func DumpText(t *Buffer, dump *musterv1.DumpResponse) {
 	for _, group := range dump.GetGroups() {
 		rankDumpText(t, group.GetExample(), group.GetRanks())
-	}
-	if len(dump.GetGroups()) == 0 {
-		for _, r := range dump.GetRanks() {
-			rankDumpText(t, r, nil)
-		}
 	}
 	for _, note := range dump.GetNotes() {
 		t.Line("Note: %s", OneLine(note))

@@ -13,7 +13,7 @@ func TestDumpText(t *testing.T) {
 	odd := &musterv1.RankDump{Rank: 3, Machine: "b", Processes: []*musterv1.RankDump_Process{
 		{Pid: 7, Command: "py\nthon", State: "running", Stack: "<b>%s\x1b[2J\r(a.py:1)"},
 	}}
-	var grouped, ofOldServers Buffer
+	var grouped Buffer
 	DumpText(&grouped, &musterv1.DumpResponse{Ranks: []*musterv1.RankDump{usual, odd}, Groups: []*musterv1.StackGroup{
 		{Ranks: []uint32{3}, Example: odd}, {Ranks: []uint32{0, 1, 2}, Example: usual},
 	}})
@@ -24,6 +24,4 @@ func TestDumpText(t *testing.T) {
 Rank 0 on a, no output in its log
   3 ranks have these stacks: 0-2
 `, grouped.String())
-	DumpText(&ofOldServers, &musterv1.DumpResponse{Ranks: []*musterv1.RankDump{usual}})
-	require.Equal(t, "Rank 0 on a, no output in its log\n", ofOldServers.String())
 }

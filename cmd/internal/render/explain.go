@@ -97,7 +97,7 @@ func reasonOrLimit(c *musterv1.Condition, trouble *musterv1.Trouble, worlds ...*
 		return reasonOrTrouble(c, trouble)
 	}
 	for _, world := range worlds {
-		if limit := teamLimit(world); limit != "" {
+		if limit := world.GetTeamLimit(); limit != "" {
 			return "waits for a limit of its team: " + limit
 		}
 	}

@@ -49,7 +49,7 @@ func Queue(t *Buffer, queue *musterv1.QueueResponse, filter QueueFilter) {
 }
 
 // holdersText lists the owners with GPUs, as in "22 of 24 GPUs in use: bob 8, erin 7, others 7". It
-// is empty if the pool has none, or the servers are too old to tell.
+// is empty if the pool has none.
 func holdersText(pool *musterv1.GPUHolders) string {
 	if pool.GetGpus() == 0 {
 		return ""
@@ -90,8 +90,7 @@ func needsText(w *musterv1.QueuedWorld) string {
 // queueNotes returns the lines on what the table lacks, and on how far its times can be trusted.
 func queueNotes(queue *musterv1.QueueResponse, isFiltered bool) string {
 	var notes []string
-	total := cmp.Or(queue.GetTotalFolded(), queue.GetTotal()) // older servers do not fold arrays
-	if others := int(total) - len(queue.GetWorlds()); others > 0 && !isFiltered {
+	if others := int(queue.GetTotalFolded()) - len(queue.GetWorlds()); others > 0 && !isFiltered {
 		notes = append(notes, fmt.Sprintf("The queue also has %s of other teams.", Plural(uint32(others), "job")))
 	}
 	if more := int(queue.GetTotalDeferred()) - len(queue.GetDeferred()); more > 0 {

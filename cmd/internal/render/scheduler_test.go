@@ -19,7 +19,7 @@ func written(write func(*Buffer)) string {
 
 func TestQueue(t *testing.T) {
 	t.Parallel()
-	queue := &musterv1.QueueResponse{Total: 3, Worlds: []*musterv1.QueuedWorld{
+	queue := &musterv1.QueueResponse{Total: 3, TotalFolded: 3, Worlds: []*musterv1.QueuedWorld{
 		{Position: 1, World: "big", Owner: "ann", Team: "vision", Slots: 8, Gpus: 64, WaitedNs: int64(750 * time.Second), Why: "reserved"},
 		{Position: 3, World: "prep", Slots: 1, WaitedNs: int64(51*time.Hour + time.Minute), Why: "no\nroom"},
 	}}

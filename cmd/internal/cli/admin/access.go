@@ -16,7 +16,6 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -141,12 +140,6 @@ func invite(
 	if hasNewTeam {
 		fmt.Fprintf(cmd.ErrOrStderr(), "muster: note: team %s is new, and has no limits and no other members; "+
 			"if the name is wrong, repeat this command with the right one\n", req.Grant.Team)
-	}
-	rulesVersion := status.GetState().GetMachineVersion()
-	hasOldRules := rulesVersion != 0 && rulesVersion < fsm.CredentialsExpireByDate
-	if req.TtlNs != 0 && hasOldRules {
-		fmt.Fprintln(cmd.ErrOrStderr(),
-			"The cluster uses rules version 1, so --ttl stands still while the servers are down. Upgrade the servers to fix this.")
 	}
 	if token.Kind == "" { // The identity has a certificate instead.
 		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {

@@ -4,13 +4,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
@@ -83,7 +80,7 @@ func (l *clusterLog) run() error {
 		}
 		return cmp.Or(l.print(list), err)
 	}
-	err := l.c.Wait(l.cmd, func(ctx, _ context.Context, cluster *client.Cluster) error {
+	return l.c.Wait(l.cmd, func(ctx, _ context.Context, cluster *client.Cluster) error {
 		read := func(ctx context.Context, q *musterv1.RaftLogRequest) (*musterv1.RaftLogResponse, error) {
 			ctx, cancel := context.WithTimeout(ctx, l.c.Timeout)
 			defer cancel()
@@ -95,11 +92,6 @@ func (l *clusterLog) run() error {
 		}
 		return l.followFrom(ctx, cluster, list)
 	})
-	if status.Code(err) == codes.Unimplemented && client.RefusalOf(err) == nil {
-		return errors.New("cannot read the Raft log: the servers are too old for this command; " +
-			"upgrade them, or read a stopped server with --data-dir")
-	}
-	return err
 }
 
 // print prints a listing, which is nil if nothing could be read.

@@ -196,16 +196,10 @@ func checkHostsExist(ctx context.Context, cluster *client.Cluster, hosts []strin
 
 // send changes the hosts with as few requests as the cluster allows, and ends at the first error.
 func (f *scheduleFlags) send(ctx context.Context, timeout time.Duration, cluster *client.Cluster, hosts []string) (results []*scheduled, _ error) {
-	perRequest := fsm.MaxScheduledHosts
-	for len(hosts) > 0 {
-		names := hosts[:min(len(hosts), perRequest)]
+	for names := range slices.Chunk(hosts, fsm.MaxScheduledHosts) {
 		requestCtx, cancel := context.WithTimeout(ctx, timeout)
 		answers, err := f.sendOne(requestCtx, cluster, names)
 		cancel()
-		if len(names) > 1 && client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
-			perRequest = 1 // older rules take no list
-			continue
-		}
 		if err != nil && len(results) > 0 {
 			err = fmt.Errorf("host %s: %w; the earlier hosts in the list were already changed", names[0], err)
 		}
@@ -215,7 +209,6 @@ func (f *scheduleFlags) send(ctx context.Context, timeout time.Duration, cluster
 		for i, answer := range answers {
 			results = append(results, &scheduled{Host: names[i], Answer: render.API{Message: answer}, answer: answer})
 		}
-		hosts = hosts[len(names):]
 	}
 	return results, nil
 }

@@ -2,12 +2,9 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
@@ -55,7 +52,7 @@ tasks that are next in line, specify the array's name. The JSON output always ha
 			write := func(t *render.Buffer, a *musterv1.QueueResponse) {
 				render.Queue(t, a, render.QueueFilter{ByName: len(args) > 0, ByOwner: owners != base.OwnerFlags{}})
 			}
-			return explainOldServers(cmd, base.Request(c, cmd, list, args, write))
+			return base.Request(c, cmd, list, args, write)
 		},
 	}
 	owners.Register(cmd)
@@ -104,12 +101,4 @@ func readQueue(ctx context.Context, cluster *client.Cluster, args []string, fold
 		return !isWanted
 	})
 	return queue, nil
-}
-
-// explainOldServers replaces the error of a server that lacks a method.
-func explainOldServers(cmd *cobra.Command, err error) error {
-	if status.Code(err) == codes.Unimplemented && client.RefusalOf(err) == nil {
-		return fmt.Errorf("the servers are too old for '%s', which requires rules of version 2; upgrade them", cmd.CommandPath())
-	}
-	return err
 }

@@ -33,8 +33,7 @@ var hostSettings = []hostSetting{
 	{"orphan-timeout", nil},
 }
 
-// misses reports whether a host may lack the present value. An older leader reports neither
-// Timeouts nor FollowsSettings, so it seems to miss all hosts, as it does.
+// misses reports whether a host may lack the present value.
 func (s hostSetting) misses(host *musterv1.HostView, present *musterv1.Settings) bool {
 	if s.timeout == nil {
 		return !host.GetFollowsSettings()
@@ -72,7 +71,7 @@ func describeMissedHosts(changed []hostSetting, hosts []*musterv1.HostView, pres
 		}
 		remedy := "a host keeps its timeouts until you reload or restart its agent"
 		if setting.timeout == nil {
-			remedy = "a disconnected host gets it when it reconnects, and with an older agent or server you must reload or restart the agent"
+			remedy = "a disconnected host gets it when it reconnects"
 		}
 		warnings = append(warnings, fmt.Sprintf("%s has not reached %s (%s): %s",
 			setting.name, render.Plural(uint32(len(missed)), "host"), listNames(missed), remedy))

@@ -16,14 +16,11 @@ func TestDescribeMissedHosts(t *testing.T) {
 	warnings := describeMissedHosts(hostSettings, []*musterv1.HostView{
 		{Name: "new", Health: alive, Timeouts: present.Timeouts, FollowsSettings: true},
 		{Name: "early", Health: alive, Timeouts: earlier, FollowsSettings: true},
-		{Name: "old-agent", Health: alive, Timeouts: present.Timeouts},
+		{Name: "silent", Health: alive, Timeouts: present.Timeouts},
 		{Name: "lost", Health: lost, Timeouts: earlier},
 	}, present)
 	require.Len(t, warnings, 3)
 	require.Contains(t, warnings[0], "lease has not reached 1 host (early)")
-	require.Contains(t, warnings[1], "orphan-stop has not reached 2 hosts (lost, old-agent)")
-	require.Contains(t, warnings[2], "orphan-timeout has not reached 2 hosts (lost, old-agent)")
-
-	ofOldLeader := []*musterv1.HostView{{Name: "a", Health: alive}}
-	require.Len(t, describeMissedHosts(hostSettings, ofOldLeader, present), len(hostSettings))
+	require.Contains(t, warnings[1], "orphan-stop has not reached 2 hosts (lost, silent)")
+	require.Contains(t, warnings[2], "orphan-timeout has not reached 2 hosts (lost, silent)")
 }

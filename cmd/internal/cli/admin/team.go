@@ -176,7 +176,7 @@ that do not belong to a team. A second table lists the allowances of individual 
 		Example: "  muster team list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return explainOldServers(cmd, base.Request(c, cmd, (*client.Cluster).Teams, req, render.Teams))
+			return base.Request(c, cmd, (*client.Cluster).Teams, req, render.Teams)
 		},
 	}
 	flagdef.Bool(cmd, &req.Stale, "stale", false, base.StaleUsage)

@@ -42,7 +42,7 @@ Use -o csv to import the table into a spreadsheet. -o json also includes the usa
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 				answer, err := cluster.Usage(ctx, req)
 				if err != nil {
-					return explainOldServers(cmd, err)
+					return err
 				}
 				// Either the totals or the days may be truncated, and only JSON shows the days.
 				if answer.GetTruncated() && (c.Output == "json" || len(answer.GetTotals()) >= fsm.MaxUsageTotals) {

@@ -24,8 +24,8 @@ const (
 	donePatience = 2 * time.Second
 )
 
-// A Lease lasts until Close, or the death of this process. It is nil if the cluster grants none.
-// Jobs and steps then end with their connections.
+// A Lease lasts until Close, or the death of this process. A step from outside its job may have a nil
+// Lease, and then ends with its connection.
 type Lease struct {
 	cluster *client.Cluster
 	id      []byte
@@ -33,7 +33,7 @@ type Lease struct {
 	dismiss func() // the companion
 }
 
-// Take begins to hold a new lease. It fails only if no leader answers within --timeout.
+// Take begins to hold a new lease. It waits for a leader for at most --timeout.
 func Take(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) (*Lease, error) {
 	held, hangUp := context.WithCancelCause(context.WithoutCancel(cmd.Context()))
 	l := &Lease{cluster: cluster, id: make([]byte, 16), hangUp: func() { hangUp(nil) }}
@@ -46,16 +46,12 @@ func Take(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) (*Lease,
 		first <- cluster.Attend(held, &musterv1.AttendRequest{Lease: l.id}, func() { first <- nil })
 		l.hold(held, func(text string) { fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", cmd.Name(), text) })
 	}()
-	err := <-first
-	if err == nil {
-		l.dismiss = startCompanion(c, l.id)
-		return l, nil
-	}
-	l.hangUp()
-	if patient.Err() != nil {
+	if err := <-first; err != nil {
+		l.hangUp()
 		return nil, err
 	}
-	return nil, nil // if the caller lacks a right, its next request says which
+	l.dismiss = startCompanion(c, l.id)
+	return l, nil
 }
 
 // hold calls each leader until ctx ends. It tells of long outages.

@@ -36,7 +36,7 @@ func (f *OwnerFlags) Resolve(ctx context.Context, cluster *client.Cluster) (stri
 	}
 	me, err := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
 	if err == nil && me.GetOwner() == "" {
-		err = parse.Usagef("--mine: the cluster records no owner for you, since it is open or its servers are too old; omit the flag")
+		err = parse.Usagef("--mine: the cluster records no owner for you, since it is open; omit the flag")
 	}
 	return me.GetOwner(), err
 }

@@ -30,7 +30,7 @@ func unknownJob(err error) string {
 	if unknown, ok := errors.AsType[render.NoJobError](err); ok {
 		return unknown.Name
 	}
-	detail := DetailOf(err)
+	detail := client.RefusalOf(err).GetDetail()
 	switch detail.GetCode() {
 	case musterv1.Detail_CODE_NO_SUCH_JOB, musterv1.Detail_CODE_NO_SUCH_RANK:
 		return cmp.Or(detail.Args...)

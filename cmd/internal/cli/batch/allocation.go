@@ -35,9 +35,6 @@ import (
 //	finishes                     the first node, with the status of the command
 //	is killed or cut off         the leader, in whichever phase the job is
 //
-// An older cluster has no leases. There the leader ends a queued job a minute after the last query
-// (fsm.AttendedLabel), and the first node ends a running one: see batchnode/hold.go.
-//
 // Nothing can run twice, since only the caller has the command. The job has no restart policy, and
 // is not preemptible. If a request or a restore starts its nodes again, the caller cancels it.
 type allocation struct {
@@ -151,10 +148,10 @@ func (a *allocation) run(use func() (int, error)) error {
 	})
 }
 
-// takeLease binds the job to this process, if the cluster can do that.
+// takeLease binds the job to this process.
 func (a *allocation) takeLease() (err error) {
 	a.lease, err = attend.Take(a.Globals, a.cmd, a.cluster)
-	if a.lease == nil {
+	if err != nil {
 		return err
 	}
 	s := a.submission

@@ -50,8 +50,6 @@ func (a *allocation) acquire(ctx context.Context) error {
 		case isQueued && !hasQueued:
 			hasQueued = true
 			err = a.announceWait(ctx)
-		case isQueued && a.lease == nil:
-			a.queryQueue(ctx) // shows the leader that the caller lives
 		case isQueued:
 		case firstNode(world).GetState() == musterv1.Assignment_STATE_STARTED:
 			a.order = firstNode(world).GetOrder()
@@ -112,7 +110,7 @@ func (a *allocation) announceWait(ctx context.Context) error {
 	takesSteps := func(h *musterv1.HostView) bool { return slices.Contains(h.GetSpec().GetFeatures(), slurm.FeatureSrun) }
 	isWholePool := len(pool.Hosts) > 0 && pool.NextPageToken == ""
 	if isWholePool && !slices.ContainsFunc(pool.Hosts, takesSteps) {
-		return errors.New("all hosts have --no-exec, or run an older agent; use sbatch, or ask an operator")
+		return errors.New("all hosts have --no-exec; use sbatch, or ask an operator")
 	}
 	if a.immediate > 0 {
 		return nil

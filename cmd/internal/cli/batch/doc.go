@@ -9,15 +9,15 @@
 //
 // Each command has the files that begin with its name. They share these:
 //
-//	allocation*   the job of salloc, or of a srun without a job
-//	command.go    options, notes and errors
-//	dates.go      dates, and SLURM_TIME_FORMAT
-//	find.go       the jobs that ids mean
-//	ids.go        ids such as 7_[0-9%2]
-//	job_*.go      jobs as rows in Slurm's terms, and the calls that read them
-//	json.go       the document of --json, and its numbers
-//	layout.go     the formats of squeue and sinfo
-//	old_rules.go  what servers before version 5 of the rules do not answer
-//	old_texts.go  what those servers tell only in words; the rewording of errors
-//	units.go      durations and sizes as Slurm writes them
+//	allocation*      the job of salloc, or of a srun without a job
+//	command.go       options, notes and errors
+//	dates.go         dates, and SLURM_TIME_FORMAT
+//	find.go          the jobs that ids mean
+//	ids.go           ids such as 7_[0-9%2]
+//	job_*.go         jobs as rows in Slurm's terms, and the calls that read them
+//	json.go          the document of --json, and its numbers
+//	layout.go        the formats of squeue and sinfo
+//	stored_texts.go  how old jobs in the history have failed, which they tell only in words
+//	units.go         durations and sizes as Slurm writes them
+//	wording.go       errors in the terms of Slurm's commands
 package batch

@@ -20,7 +20,7 @@ type foundIDs struct {
 	ids   []jobID
 	jobs  map[uint64]*musterv1.JobSummary // by generation
 	nowMs int64
-	// lastNumber is the greatest number that the cluster has given out; 0 if the servers do not say.
+	// lastNumber is the greatest number that the cluster has given out.
 	lastNumber uint64
 }
 
@@ -66,15 +66,8 @@ func (f *foundIDs) jobOf(id jobID) *musterv1.JobSummary {
 	return job
 }
 
-// listNumbers lists at least the jobs and tasks with some ascending generations.
+// listNumbers lists the jobs and tasks with some ascending generations.
 func listNumbers(ctx context.Context, cluster *client.Cluster, numbers []uint64, withPool bool) (*musterv1.ListJobsResponse, error) {
-	isUnderstood, err := cluster.Understands(ctx, &musterv1.ListJobsRequest{Generations: numbers})
-	if err != nil {
-		return nil, err
-	}
-	if !isUnderstood {
-		return listNumbersOfOldRules(ctx, cluster, numbers)
-	}
 	all := &musterv1.ListJobsResponse{}
 	for chunk := range slices.Chunk(numbers, idsPerRequest) {
 		listing, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{Generations: chunk, WithPool: withPool, EndedWithinNs: int64(unlimited)})

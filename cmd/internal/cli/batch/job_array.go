@@ -46,7 +46,7 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	}
 	whole.deferral = views.Jobs[0].Deferral // the summary may have that of a task
 	a := newArrayRows(whole, views.Jobs[0].Spec, worlds)
-	whole.limit = readLimitOfNewTasks(ctx, cluster, whole, views.Jobs[0])
+	whole.limit = limitOfNewTasks(whole, views.Jobs[0])
 	selection := newIndexSelection(ids)
 	add := func(task *musterv1.TasksResponse_Task) {
 		if selection.includes(task.Index) {
@@ -63,33 +63,13 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	return a.rows, nil
 }
 
-// readLimitOfNewTasks returns the time limit with which the tasks of an array start. The summary
-// may have the limit of living tasks instead, and somebody may have changed that one.
-//
-// An array that names no limit keeps its team's default from the submission. Servers before v1.6.0
-// do not tell that value, so the default of today stands in for it. But if most of its tasks have
-// no limit, there was no default.
-func readLimitOfNewTasks(ctx context.Context, cluster *client.Cluster, array *jobRow, view *musterv1.JobView) time.Duration {
-	if view.NewTaskTimeLimitNs != nil {
-		return time.Duration(*view.NewTaskTimeLimitNs)
+// limitOfNewTasks returns the time limit with which the tasks of an array start. The summary may have
+// the limit of living tasks instead, and somebody may have changed that one.
+func limitOfNewTasks(array *jobRow, view *musterv1.JobView) time.Duration {
+	if view.NewTaskTimeLimitNs == nil { // the array has ended
+		return cmp.Or(time.Duration(array.spec.GetTimeLimitNs()), array.limit)
 	}
-	named := time.Duration(array.spec.GetTimeLimitNs())
-	if named != 0 {
-		return named
-	}
-	if array.limit == 0 || !array.hasStarted() || array.state.hasEnded() {
-		return array.limit
-	}
-	teams, err := cluster.Teams(ctx, &musterv1.TeamsRequest{})
-	if err != nil { // not every credential that sees the array may read the teams
-		return array.limit
-	}
-	for _, team := range teams.Teams {
-		if team.Team == array.job.Team {
-			return time.Duration(cmp.Or(team.Limits.GetDefaultTimeNs(), team.Limits.GetMaxTimeNs()))
-		}
-	}
-	return 0
+	return time.Duration(*view.NewTaskTimeLimitNs)
 }
 
 // readTaskWorlds returns at least the worlds of the selected elements.

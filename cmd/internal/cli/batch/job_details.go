@@ -26,8 +26,8 @@ const (
 func (r *jobRow) needsDetails() bool {
 	hasRun := r.job.StartedUnixMs != 0
 	mayRunRanks := hasRun && r.state == statePending
-	lacksLatestRun := hasRun && r.hasOneWorld() && r.job.LatestRun == nil // as under older rules
-	return mayRunRanks || lacksLatestRun || hasUnclearFailure(r.job) || r.hasCutHosts()
+	lacksLatestRun := hasRun && r.hasOneWorld() && r.job.LatestRun == nil // it has ended under older rules
+	return mayRunRanks || lacksLatestRun || r.hasCutHosts()
 }
 
 // hasOneWorld reports whether a job is a world, or has a single replica.
@@ -115,7 +115,7 @@ func (r *jobRow) setRoles(view *musterv1.JobView) {
 		r.start, r.elapsed = timeOfMs(r.job.StartedUnixMs), time.Duration(r.job.RanNs)
 	}
 	r.end = timeOfMs(r.job.EndedUnixMs)
-	o := outcomeOfJob(r.job, view.FirstCause)
+	o := outcomeOfJob(r.job)
 	o.status = statusWithRanks(o.status, r.worlds...)
 	r.setOutcome(o)
 }

@@ -22,10 +22,6 @@ type userNames struct {
 	isPass    bool
 	name, uid string            // the caller's Unix account
 	uids      map[string]string // caches the uids of other owners
-
-	// hasOldRules means that the cluster keeps no submitters. A job without one then counts as the
-	// caller's, or no filter would find what the caller has just submitted.
-	hasOldRules bool
 }
 
 // nobodyUID is shown for an owner without an account on this machine.
@@ -36,13 +32,7 @@ func readUserNames(ctx context.Context, cluster *client.Cluster) (*userNames, er
 	if err != nil {
 		return nil, err
 	}
-	keepsSubmitters, err := cluster.Understands(ctx, &musterv1.UpsertWorldRequest{Submitter: unixName()})
-	if err != nil {
-		return nil, err
-	}
-	users := newUserNames(me)
-	users.hasOldRules = !keepsSubmitters
-	return users, nil
+	return newUserNames(me), nil
 }
 
 // noteUnsigned says so if a query for the caller's jobs has omitted some that may be among those.
@@ -77,9 +67,6 @@ func (r *jobRow) submitter() string { return cmp.Or(r.job.Submitter, r.record.Ge
 // ownerOf returns the owner of a job. `scancel --me` must not stop the jobs of colleagues who share
 // an owner, so their Unix names tell them apart. A job without one belongs to root, or to nobody.
 func (u *userNames) ownerOf(r *jobRow) string {
-	if u.hasOldRules && r.submitter() == "" {
-		return r.job.Owner
-	}
 	submitter := cmp.Or(r.submitter(), r.job.Owner, "nobody")
 	if isShared(r.job.Owner) && submitter != u.name {
 		return unixUserPrefix + submitter
@@ -100,7 +87,7 @@ func (u *userNames) means(name, owner string) bool {
 	if u.isCaller(name) {
 		return u.owns(owner)
 	}
-	isSignedByCaller := isShared(owner) && owner == u.owner && !u.hasOldRules
+	isSignedByCaller := isShared(owner) && owner == u.owner
 	if isSignedByCaller {
 		return false
 	}

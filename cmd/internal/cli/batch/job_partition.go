@@ -22,7 +22,7 @@ import (
 //	has none, and each host has a label      every partition, such as "cpu,gpu"
 //
 // For a waiting job only the hosts count that could run it, if the scheduler has named their
-// partitions. Older servers do not.
+// partitions.
 //
 // The filter `-p all` selects such a job in each case, since scripts poll the partition to which
 // they have submitted.

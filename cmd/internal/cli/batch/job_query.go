@@ -105,7 +105,7 @@ func (q *jobQuery) read(ctx context.Context, cluster *client.Cluster) ([]*jobRow
 	req := &musterv1.ListJobsRequest{EndedWithinNs: int64(q.endedWithin)}
 	req.Mine = q.mine || (len(q.users) == 1 && users.isCaller(q.users[0]))
 	req.WithPool = q.withPool
-	req.Brief = !q.details && !users.hasOldRules // both came with one version
+	req.Brief = !q.details
 	listing, err := cluster.ListJobs(ctx, req)
 	if err != nil {
 		return nil, err

@@ -179,7 +179,7 @@ func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 		hosts, _ := slurm.ExpandHosts(r.nodeList) // a name that Slurm cannot write leaves the list as it is
 		r.setHosts(hosts)
 	}
-	r.setOutcome(outcomeOfJob(job, nil))
+	r.setOutcome(outcomeOfJob(job))
 	if job.Redacted {
 		r.markHidden()
 	}
@@ -231,7 +231,7 @@ func (r *jobRow) runOf(w *musterv1.WorldView) *musterv1.LatestRun {
 		return r.job.LatestRun
 	}
 	run := &musterv1.LatestRun{Attempt: w.Attempt, StartedUnixMs: w.RunStartedUnixMs, RanNs: w.TimeUsedNs, TimeLimitNs: w.Spec.GetTimeLimitNs()}
-	if run.StartedUnixMs == 0 && r.nodeList != "" { // older servers omit the start
+	if run.StartedUnixMs == 0 && r.nodeList != "" { // its record has no time of placement
 		run.StartedUnixMs = cmp.Or(r.end, r.now).Add(-time.Duration(run.RanNs)).UnixMilli()
 	}
 	return run

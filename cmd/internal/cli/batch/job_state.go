@@ -114,14 +114,10 @@ type outcome struct {
 	trouble musterv1.Trouble_Kind
 }
 
-// outcomeOfJob returns the outcome of a whole job. cause is its first one, and may be nil.
-func outcomeOfJob(job *musterv1.JobSummary, cause *musterv1.Cause) outcome {
+// outcomeOfJob returns the outcome of a whole job.
+func outcomeOfJob(job *musterv1.JobSummary) outcome {
 	o := outcome{statusOfJob(job), job.Failure, job.ExitCode, job.Trouble.GetKind()}
-	switch {
-	case o.status != musterv1.Status_STATUS_FAILED || o.failure != musterv1.Failure_FAILURE_UNSPECIFIED:
-	case cause != nil:
-		o.failure = failureOfCause(cause)
-	default:
+	if o.status == musterv1.Status_STATUS_FAILED && o.failure == musterv1.Failure_FAILURE_UNSPECIFIED {
 		o.failure = guessFailure(o.code, job.Reason)
 	}
 	return o
@@ -129,16 +125,11 @@ func outcomeOfJob(job *musterv1.JobSummary, cause *musterv1.Cause) outcome {
 
 func outcomeOfWorld(w *musterv1.WorldView) outcome {
 	status := statusWithRanks(w.Condition.GetStatus(), w)
-	failure := cmp.Or(w.Failure, failureOfCause(w.FirstCause))
-	return outcome{status, failure, fsm.ExitCodeOf(status, w.FirstCause), w.Trouble.GetKind()}
+	return outcome{status, w.Failure, fsm.ExitCodeOf(status, w.FirstCause), w.Trouble.GetKind()}
 }
 
 func outcomeOfTask(task *musterv1.TasksResponse_Task) outcome {
-	o := outcome{status: task.Status, failure: task.Failure, code: task.GetCode()}
-	if o.status == musterv1.Status_STATUS_FAILED && o.failure == musterv1.Failure_FAILURE_UNSPECIFIED {
-		o.failure = guessFailure(o.code, "")
-	}
-	return o
+	return outcome{status: task.Status, failure: task.Failure, code: task.GetCode()}
 }
 
 // setOutcome sets the state, and all that follows from it.
@@ -184,18 +175,14 @@ func (r *jobRow) reasonDescription() string {
 // fullReason returns the reason as squeue and scontrol print it.
 func (r *jobRow) fullReason() string { return cmp.Or(r.reasonDescription(), r.reason) }
 
-func obstacleOf(job *musterv1.JobSummary) musterv1.JobSummary_Obstacle {
-	return cmp.Or(job.Obstacle, guessObstacle(job.Reason))
-}
-
 // mayAwaitDependency also holds for a row with a stronger reason: a hold, or that it could not
 // start afterwards.
 func (r *jobRow) mayAwaitDependency() bool {
-	return r.state == statePending && (r.isHeld() || obstacleOf(r.job) == musterv1.JobSummary_OBSTACLE_DEPENDENCY)
+	return r.state == statePending && (r.isHeld() || r.job.Obstacle == musterv1.JobSummary_OBSTACLE_DEPENDENCY)
 }
 
 func whyPending(o outcome, job *musterv1.JobSummary) string {
-	obstacle, shortage := obstacleOf(job), shortageReason(job.Shortage)
+	obstacle, shortage := job.Obstacle, shortageReason(job.Shortage)
 	switch {
 	case o.trouble == musterv1.Trouble_KIND_CRASH_LOOP:
 		return troubleReason(o.trouble)

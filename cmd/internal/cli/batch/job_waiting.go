@@ -108,9 +108,6 @@ func (q *jobQuery) readLateStarts(ctx context.Context, cluster *client.Cluster, 
 	if len(jobs) <= idsPerRequest {
 		req.Generations = slices.Sorted(maps.Keys(jobs))
 	}
-	if isUnderstood, _ := cluster.Understands(ctx, req); !isUnderstood {
-		return
-	}
 	listing, _ := cluster.ListJobs(ctx, req)
 	for _, job := range listing.GetJobs() {
 		if r := jobs[job.Generation]; r != nil {

@@ -39,7 +39,6 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 	if err != nil {
 		return slurm.Placement{}, err
 	}
-	s.rules = status.GetState().GetMachineVersion()
 	if labelValue(spec.On, slurm.PartitionLabel) == "" { // '#MUSTER --on' may name a partition too
 		s.size.ApplyDefaultPartition(status.GetState().GetSettings().GetDefaultPartition())
 	}
@@ -66,7 +65,7 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 		}
 	}
 	if !runsSteps {
-		s.notef("no host of the pool runs batch scripts, so the job waits for one: start or upgrade an agent")
+		s.notef("no host of the pool runs batch scripts, so the job waits for one: start an agent")
 	}
 	placement, err := s.size.Place(pool)
 	s.notes = append(s.notes, placement.Notes...)

@@ -36,9 +36,6 @@ var sourcesOfField = map[string]struct{ options, flag string }{
 	"exec.image.mounts.target": {"container-mounts", "mount"},
 }
 
-// newerOptions has the options that fill a field which older clusters refuse.
-var newerOptions = map[string]string{"deferral": "--hold or --begin", "after.on_start": "--dependency after"}
-
 // inTypedTerms rewords the refusal of an invalid request. Of others, it rewords the advice.
 func (s *submission) inTypedTerms(err error) error {
 	refusal := client.RefusalOf(err)
@@ -46,9 +43,6 @@ func (s *submission) inTypedTerms(err error) error {
 		return s.withFlagOrigin(errors.New(batchAdvice(err.Error())))
 	}
 	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.GetField(), "")
-	if refusal.GetReason() == musterv1.Reason_REASON_UNSUPPORTED && newerOptions[field] != "" {
-		return fmt.Errorf("cannot use %s: %w", newerOptions[field], err)
-	}
 	if refusal.GetReason() != musterv1.Reason_REASON_INVALID {
 		return s.withFlagOrigin(err)
 	}

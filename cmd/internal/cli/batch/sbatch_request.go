@@ -156,16 +156,9 @@ func (s *submission) completeSpec(spec *musterv1.WorldSpec, placement slurm.Plac
 	spec.Ulimits = client.OwnUlimits()
 }
 
-// completeResources adds what only newer rules know: all memory of a node, and the rates by which
-// `again` renews the defaults.
+// completeResources adds the wish for all memory of a node, and the rates by which `again` renews
+// the defaults.
 func (s *submission) completeResources(r *musterv1.Resources, nodes int) {
-	const nodeRatesRules = 7
-	if s.rules < nodeRatesRules {
-		if s.size.WantsAllMemory() {
-			s.notef("a memory size of 0 reserves no memory until all servers are upgraded: add --exclusive to get whole hosts")
-		}
-		return
-	}
 	withoutDefault := s.size
 	if s.size.HasDefaultCPUs {
 		withoutDefault.CPUsPerGPU = 0

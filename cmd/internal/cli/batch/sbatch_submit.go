@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/cli/specflags"
-	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
@@ -50,7 +49,6 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	if err != nil {
 		return "", 0, s.inTypedTerms(err)
 	}
-	s.noteVisibleLabels(ctx, cluster, r)
 	r.bindDependencies(generations)
 	send := func() error {
 		if s.given.Has("test-only") {
@@ -67,19 +65,6 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 		err = send()
 	}
 	return name, generation, s.inTypedTerms(err)
-}
-
-// noteVisibleLabels warns if the cluster is too old to hide the comment or account of a private
-// job. It ignores a failed query.
-func (s *submission) noteVisibleLabels(ctx context.Context, cluster *client.Cluster, r *request) {
-	const firstHidingRules = 5
-	if !r.spec.Private || s.given.Value("comment")+s.given.Value("account") == "" {
-		return
-	}
-	status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
-	if err == nil && status.GetState().GetMachineVersion() < firstHidingRules {
-		s.notef("warning: your team can read the --comment and --account of a private job until all servers are upgraded")
-	}
 }
 
 // musterLines returns the flags in the #MUSTER lines.

@@ -35,7 +35,6 @@ type submission struct {
 	command []string
 	batch   slurm.Batch
 	size    slurm.Size
-	rules   uint32 // the version of the cluster's rules
 	// dir is the working directory.
 	dir          string
 	limit        time.Duration

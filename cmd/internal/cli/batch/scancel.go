@@ -171,7 +171,7 @@ func (c *cancellation) stopAll() error {
 const stopsPerRequest = 400
 
 // stopRows stops rows in their order. Consecutive worlds and single elements share a request. If
-// that is refused, as for the job of a colleague or by older rules, each gets its own.
+// that is refused, as for the job of a colleague, each gets its own.
 func (c *cancellation) stopRows(rows []*jobRow) error {
 	next := 0     // the index of the row that forEach passes
 	batchEnd := 0 // the rows before this index have been in a shared request

@@ -85,7 +85,7 @@ func deferRows(ctx context.Context, cluster *client.Cluster, living []*jobRow, c
 		case client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED:
 			return fmt.Errorf("%w; %w", slurm.ErrDenied, err)
 		case err != nil:
-			return withOldRules(err, "hold, release or delay a job")
+			return err
 		case answer.Kept > 0:
 			return fmt.Errorf("%w; %d of its elements keep the hold of an administrator", slurm.ErrDenied, answer.Kept)
 		}
@@ -103,19 +103,10 @@ func requeueWith(hold *musterv1.Hold) jobChange {
 			for _, w := range r.livingWorlds() {
 				req := &musterv1.RestartRequest{World: w.World, Generation: w.Generation, All: true, Requeue: true, Hold: hold}
 				if _, err := cluster.Restart(ctx, req); err != nil {
-					return withOldRules(err, "requeue a job in this way")
+					return err
 				}
 			}
 			return nil
 		})
 	}
-}
-
-// withOldRules says what has failed if the cluster is too old for a request. Its refusal names only
-// a field.
-func withOldRules(err error, action string) error {
-	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
-		return fmt.Errorf("cannot %s in this cluster yet: %w", action, err)
-	}
-	return err
 }

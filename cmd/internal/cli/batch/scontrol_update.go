@@ -143,9 +143,6 @@ func readTimeLimit(value string) (jobChange, error) {
 			}
 			req.TimeLimitNs = int64(limit)
 			_, err = cluster.SetTimeLimit(ctx, req)
-			if req.IncludeWaiting {
-				return withOldRules(err, "change the limit of a job that waits for other jobs or tasks")
-			}
 			return err
 		})
 	}, err
@@ -204,9 +201,7 @@ func changeLimitsOfRoles(r *jobRow, set limitSetter) error {
 	hasFutureWorlds := int(parts.GetWaiting()+parts.GetRunning()) > len(worlds) && parts.GetWaiting() > 0
 	if hasFutureWorlds || len(worlds) == 0 {
 		err := set(&musterv1.SetTimeLimitRequest{World: r.job.Job, Generation: r.job.Generation, IncludeWaiting: true}, r.limitOfAllRoles())
-		hasOldRules := client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED
-		changesOnlyWorlds := hasOldRules && len(worlds) > 0
-		if err != nil && !changesOnlyWorlds {
+		if err != nil {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -9,7 +10,6 @@ import (
 
 	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/cli/attend"
-	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -26,7 +26,9 @@ func (k *call) runFromOutside(id string) error {
 			return fmt.Errorf("%w %.80s: %w", errNoAllocation, id, err)
 		}
 		k.lease, err = attend.Take(k.Globals, k.cmd, cluster)
-		if err != nil {
+		// A step also works without a lease. If the caller lacks a right, its exec says which.
+		mayGoOn := client.RefusalOf(err) != nil && !errors.Is(err, context.DeadlineExceeded)
+		if err != nil && !mayGoOn {
 			return fmt.Errorf("%w %s: %w", errNoStep, id, err)
 		}
 		defer k.lease.Close()
@@ -95,7 +97,7 @@ func (k *call) enter(ctx context.Context, cluster *client.Cluster, world string)
 			return batchnode.BeginVisit(ctx, &execTunnel{exec: running, cluster: cluster, start: start})
 		}
 		refusal := client.RefusalOf(err)
-		isStarting := base.DetailOf(err).GetCode() == musterv1.Detail_CODE_RANK_NOT_STARTED
+		isStarting := refusal.GetDetail().GetCode() == musterv1.Detail_CODE_RANK_NOT_STARTED
 		// An exec that was lost with its leader may be repeated, since a visit alone runs nothing.
 		mayBeElection := client.OutcomeUnknown(err) && time.Since(began) < k.Timeout
 		pause := min(firstPause+time.Since(began)/10, maxPause)

@@ -47,11 +47,8 @@ func (t *execTunnel) Read(p []byte) (int, error) {
 }
 
 func (t *execTunnel) explain(exit *musterv1.ExecExit) error {
-	switch {
-	case exit.Aborted:
+	if exit.Aborted {
 		return errors.New(exit.Failure)
-	case exit.Code != 0: // the agent has taken the visit for a program
-		return fmt.Errorf("the agent of its host is too old for steps from outside: upgrade it, or use 'muster exec %s'", t.start.World)
 	}
 	return fmt.Errorf("the job has ended or lost its first node; see 'muster explain %s'", t.start.World)
 }

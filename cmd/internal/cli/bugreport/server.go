@@ -25,7 +25,7 @@ const (
 var (
 	errSilent    = errors.New("the server does not answer")
 	errBusy      = errors.New("the server is busy with other diagnostic requests; try again later")
-	errNotServed = errors.New("logs and profiles need a secured cluster and a server of v1.5.0 or later")
+	errNotServed = errors.New("logs and profiles need a secured cluster")
 )
 
 type server struct {
@@ -37,7 +37,7 @@ type server struct {
 // A part is a file that each server contributes.
 type part struct {
 	file    string
-	route   string // empty for the status, which older releases give to root only over gRPC
+	route   string // empty for the status, which comes over gRPC
 	isTimed bool   // it takes --duration
 }
 

@@ -15,8 +15,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/crypto/ssh"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/cli/base"
@@ -120,9 +118,7 @@ func (f *forward) report(format string, args ...any) {
 // find sets f.job. It refuses a job that has ended, or that has several worlds.
 func (f *forward) find(ctx context.Context, name string) error {
 	found, err := lookup.Find(ctx, f.cluster, name)
-	if status.Code(err) == codes.Unimplemented {
-		return errNoSSH
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	f.job = &musterv1.FindJobRequest{Name: client.FoundName(found), Generation: found.GetJob().GetGeneration()}
@@ -176,7 +172,7 @@ func (f *forward) isFinal(err error) bool {
 	case musterv1.Reason_REASON_CONTRADICTS:
 		return refusal.Field == "ssh"
 	}
-	return errors.Is(err, errNoSSH) || errors.Is(err, errServerFailed)
+	return errors.Is(err, errServerFailed)
 }
 
 func (f *forward) accept(ctx context.Context) {
@@ -204,7 +200,7 @@ func (f *forward) serve(ctx context.Context) error {
 	requestCtx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	start := &musterv1.ExecStart{World: f.job.Name, Rank: f.rank, Ssh: true}
-	running, err := beginSSH(requestCtx, f.cluster, start)
+	running, err := (&execFlags{start: start}).begin(requestCtx, f.cluster)
 	if err != nil {
 		return err
 	}

@@ -78,7 +78,7 @@ func (f *logsFlags) waitingPart(c *base.Globals, cmd *cobra.Command, cluster *cl
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
 	defer cancel()
-	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: req.World}) // Older servers lack FindJob.
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: req.World}) // The request for the output reports a lasting error.
 	part := &lookup.Absent{Found: found}
 	isPartWithoutWorld := found.GetPart() != nil && found.Part.Generation == 0
 	if isPartWithoutWorld && part.Waits() {

@@ -64,7 +64,7 @@ restarting, are slow, or cannot start.
 				answer, err := f.list(ctx, cluster)
 				switch {
 				case err != nil:
-					return lookup.IfTooOld(err, "'muster world list' and 'muster job list'")
+					return err
 				case f.watch:
 					return f.follow(c, cmd, cluster, answer)
 				case c.Output == "csv":

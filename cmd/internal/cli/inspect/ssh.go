@@ -128,7 +128,7 @@ func proxySSH(c *base.Globals, cmd *cobra.Command, host string) (began bool, err
 		return false, fmt.Errorf("the host %.80q does not name a job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", host)
 	}
 	err = c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
-		running, err := beginSSH(requestCtx, cluster, start)
+		running, err := (&execFlags{start: start}).begin(requestCtx, cluster)
 		if err != nil {
 			return err
 		}
@@ -162,16 +162,6 @@ func isDiscarded(w io.Writer) bool {
 func sshStart(target string) (*musterv1.ExecStart, error) {
 	world, rank, err := lookup.ParseTarget(target)
 	return &musterv1.ExecStart{World: world, Rank: *cmp.Or(rank, new(uint32)), Ssh: true}, err
-}
-
-var errNoSSH = errors.New("the servers are too old for SSH and forwarded ports: upgrade them; see 'muster cluster upgrade-check'")
-
-func beginSSH(ctx context.Context, cluster *client.Cluster, start *musterv1.ExecStart) (*client.Exec, error) {
-	running, err := (&execFlags{start: start}).begin(ctx, cluster)
-	if client.RefusalOf(err).GetField() == "start.command" { // Old servers ignore Ssh, and demand a program.
-		err = errNoSSH
-	}
-	return running, err
 }
 
 func NewSSHServer() *cobra.Command {

@@ -126,9 +126,6 @@ func (p *Plan) addRoles(roles []jobRole, dir string, typedMounts []string, log i
 		}
 		role.World.Ulimits = ulimits
 		role.World.Private = p.Flags.IsPrivate()
-		if role.JobRestart != nil && written.values.asksForPolicy() {
-			p.Request.KeepJobRestart = true // an older cluster must refuse the policy, not ignore it
-		}
 		p.Request.Spec.Roles = append(p.Request.Spec.Roles, role)
 		p.Uploads = append(p.Uploads, flags.Upload)
 	}

@@ -31,9 +31,6 @@ type jobValue struct {
 	texts []string
 	// isRemoved is true for null, which removes a default.
 	isRemoved bool
-	// isUnasked is true for an inherited key, such as backoff, that stays only because it can also
-	// tune the restarts of restart-job.
-	isUnasked bool
 }
 
 // word returns the last text of a value, normalized as for a choice such as --restart.
@@ -128,27 +125,11 @@ func (values jobValues) switchesRestartsOff(own jobValues) bool {
 func (values jobValues) dropUnusedRestartKeys(own jobValues) {
 	restartsJob := values["on-failure"].word() == specflags.RestartJob
 	for _, name := range restartKeys {
-		value, ok := values[name]
-		if !ok || own.has(name) {
-			continue
-		}
 		tunesJob := restartsJob && name != "standby" && name != "requeue"
-		if tunesJob {
-			value.isUnasked = true
-			values[name] = value
-		} else {
+		if !own.has(name) && !tunesJob {
 			delete(values, name)
 		}
 	}
-}
-
-// asksForPolicy reports whether a role with restart-job has keys that were written to tune it. A
-// cluster with older rules must then refuse the job, whereas it may ignore unasked keys.
-func (values jobValues) asksForPolicy() bool {
-	return slices.ContainsFunc([]string{"backoff", "give-up-on", "restart-window"}, func(name string) bool {
-		value, ok := values[name]
-		return ok && !value.isUnasked
-	})
 }
 
 // addItems merges the items of a repeated flag with its defaults. An item NAME=value replaces the

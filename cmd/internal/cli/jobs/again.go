@@ -41,7 +41,7 @@ You cannot resubmit a shell, or a job that remains only in the history. Use 'mus
 func runAgain(ctx context.Context, c *base.Globals, p render.Printer, cluster *client.Cluster, arg string) error {
 	found, err := lookup.Find(ctx, cluster, arg)
 	if err != nil {
-		return lookup.IfTooOld(err, "'muster world run-again', or 'muster job retry' for an array")
+		return err
 	}
 	repeated, err := cluster.RepeatJobWithLogins(ctx, found, specflags.FreshLogins(ctx, c, cluster, found.Job.GetJob()))
 	if err != nil {

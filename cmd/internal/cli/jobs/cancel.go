@@ -63,7 +63,7 @@ a terminal, it requires --yes. If a name is unknown or a pattern matches nothing
 					err = f.confirm(jobs)
 				}
 				if err != nil {
-					return lookup.IfTooOld(err, "'muster job stop'")
+					return err
 				}
 				return f.cancelAll(jobs)
 			})

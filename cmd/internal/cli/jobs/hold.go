@@ -70,15 +70,11 @@ func changeHolds(c *base.Globals, cmd *cobra.Command, args []string, change *mus
 	return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 		jobs, err := findAll(ctx, cluster, args)
 		if err != nil {
-			return lookup.IfTooOld(err, "'muster job stop'")
+			return err
 		}
 		var failures []error
 		for _, found := range jobs {
-			err := changeHold(ctx, c.Printer(cmd), cluster, found, proto.CloneOf(change))
-			if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
-				return fmt.Errorf("cannot %s jobs in this cluster yet: %w", cmd.Name(), err)
-			}
-			failures = append(failures, err)
+			failures = append(failures, changeHold(ctx, c.Printer(cmd), cluster, found, proto.CloneOf(change)))
 			if ctx.Err() != nil {
 				break
 			}

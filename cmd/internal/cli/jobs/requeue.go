@@ -3,7 +3,6 @@ package jobs
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -74,9 +73,6 @@ func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 // requeue requeues a job, task or replica by its full name, and prints the result. hold may be nil.
 func requeue(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, hold *musterv1.Hold) error {
 	answer, err := cluster.Restart(ctx, &musterv1.RestartRequest{World: name, All: true, Requeue: true, Hold: hold})
-	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED && hold != nil {
-		return fmt.Errorf("cannot use --hold: %w", err)
-	}
 	if err != nil {
 		return err
 	}

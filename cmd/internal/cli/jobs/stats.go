@@ -3,13 +3,10 @@ package jobs
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
@@ -100,11 +97,7 @@ func (s *statsCommand) call(
 	ctx context.Context, cluster *client.Cluster, world string,
 ) (*musterv1.StatsResponse, error) {
 	s.request.World = world
-	stats, err := cluster.Stats(ctx, &s.request)
-	if status.Code(err) == codes.Unimplemented {
-		return nil, errors.New("cannot read curves: the servers are too old for that; upgrade them, or use 'muster ps'")
-	}
-	return stats, err
+	return cluster.Stats(ctx, &s.request)
 }
 
 func (s *statsCommand) write(t *render.Buffer, world string, stats *musterv1.StatsResponse) {

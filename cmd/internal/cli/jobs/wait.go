@@ -137,7 +137,7 @@ func (f *waitFlags) findPartOrPast(ctx context.Context, cluster *client.Cluster,
 	if f.generation != 0 {
 		return nil
 	}
-	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}) // older servers lack FindJob
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}) // the wait for a world reports a lasting error
 	until, _ := parse.Until(f.until)
 	if found.GetPart() != nil || (found.GetJob().GetOnlyHistory() && until != client.UntilLive) {
 		return found

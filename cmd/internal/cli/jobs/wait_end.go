@@ -41,7 +41,7 @@ and it expires, the exit code is 4. Neither a timeout nor Ctrl-C stops the jobs.
 			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
 				jobs, err := findAll(requestCtx, cluster, args)
 				if err != nil {
-					return lookup.IfTooOld(err, "'muster job wait'")
+					return err
 				}
 				defer noteHolds(ctx, cmd.ErrOrStderr(), cluster, jobs)()
 				failure, err := waitAll(ctx, c.Printer(cmd), cluster, jobs)

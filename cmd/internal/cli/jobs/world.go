@@ -13,7 +13,6 @@ import (
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -101,14 +100,7 @@ func newWorldLabel(c *base.Globals) *cobra.Command {
 				if world.GetSpec() == nil {
 					return nil, fmt.Errorf("world %s has not been created yet: label it with 'muster world create %s --label …'", name, name)
 				}
-				req := &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision}
-				// Older clusters refuse LabelsOnly. So the request repeats the spec, unless the view omits
-				// parts of the spec or the world belongs to a job.
-				viewOmitsParts := fsm.HasCiphertexts(req.Spec) || req.Spec.Private
-				if viewOmitsParts || world.GetReplica() != nil {
-					req.Spec = &musterv1.WorldSpec{World: name}
-					req.LabelsOnly = true
-				}
+				req := &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: name}, LabelsOnly: true, Labels: labels, LabelRevision: revision}
 				return cluster.UpsertWorld(ctx, req)
 			}
 			return worldCommand[*musterv1.UpsertWorldResponse]{
@@ -156,7 +148,7 @@ func deleteByName(c *base.Globals, cmd *cobra.Command, arg string, expected, oth
 			return firstErr
 		}
 		if _, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}); err != nil {
-			return firstErr // the name is unknown, or the servers are too old for FindJob
+			return firstErr // the name is unknown
 		}
 		err = other(ctx, c.Printer(cmd), cluster, name)
 		again := func() error { return deleteWorld(ctx, c.Printer(cmd), cluster, name) }

@@ -55,13 +55,7 @@ join through the SDK.`,
 			}
 			create := func(cluster *client.Cluster, ctx context.Context, req *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
 				specflags.WarnOfNewWorld(ctx, cmd, cluster, req.Spec)
-				keepsSubmitter, err := cluster.Understands(ctx, &musterv1.UpsertWorldRequest{Submitter: base.AccountName()})
-				if err != nil {
-					return nil, err
-				}
-				if keepsSubmitter {
-					req.Submitter = base.AccountName()
-				}
+				req.Submitter = base.AccountName()
 				return cluster.UpsertWorld(ctx, req)
 			}
 			err = base.Request(c, cmd, create, req, func(t *render.Buffer, a *musterv1.UpsertWorldResponse) {

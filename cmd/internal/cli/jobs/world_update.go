@@ -16,7 +16,6 @@ import (
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -31,8 +30,7 @@ var fieldOfFlag = map[string]string{
 	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port", "mpi": "mpi",
 }
 
-const droppedSecrets = "the update has dropped the secret variables %s: the cluster uses rules version 1, or cannot decrypt them; " +
-	"update again with --secret-env"
+const droppedSecrets = "the update has dropped the secret variables %s: the cluster cannot decrypt them; update again with --secret-env"
 
 type worldUpdateFlags struct {
 	program    specflags.Program
@@ -194,7 +192,7 @@ func restartUpdated(
 	req := proto.CloneOf(changes) // each call needs its own id
 	req.World = world
 	specflags.WarnOfUpdate(ctx, cmd, cluster, req)
-	answer, err := updateWorld(ctx, cluster, req)
+	answer, err := cluster.Restart(ctx, req)
 	if err != nil {
 		return done, done.explain(err)
 	}
@@ -323,34 +321,4 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 func setsVariable(exec *musterv1.Exec, name string) bool {
 	return slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.GetKey() == name }) ||
 		slices.ContainsFunc(exec.Secrets, func(v *musterv1.SecretVariable) bool { return v.GetName() == name })
-}
-
-// updateWorld sends a request whose changes the cluster merges into the world's program. A cluster
-// with rules of version 1 cannot merge, so updateWorld then reads the program and merges it here.
-// That drops the secret variables, since no answer has their values.
-func updateWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.RestartRequest) (*musterv1.RestartResponse, error) {
-	answer, err := cluster.Restart(ctx, req)
-	if client.RefusalOf(err).GetReason() != musterv1.Reason_REASON_UNSUPPORTED {
-		return answer, err
-	}
-	view, err := cluster.View(ctx, &musterv1.ViewRequest{Worlds: []string{req.World}, OmitProcs: true})
-	if err != nil {
-		return nil, err
-	}
-	if len(view.GetWorlds()) == 0 || view.Worlds[0].GetSpec().GetExec() == nil {
-		return nil, fmt.Errorf("cannot update world %s: it does not exist, has ended, or has no program", req.World)
-	}
-	world := view.Worlds[0]
-	keepsSecret := func(*musterv1.SecretVariable) bool { return false }
-	exec, dropped, err := fsm.MergeExec(world.Spec.Exec, req, keepsSecret)
-	if err != nil {
-		return nil, fmt.Errorf("world %s %w", req.World, err)
-	}
-	// Omits Meta, Ranks, Merge, UnsetVariables, ResetFields, Resume, Requeue, Hold.
-	answer, err = cluster.Restart(ctx, &musterv1.RestartRequest{World: req.World, All: true, Exec: exec, Generation: world.Generation})
-	if err != nil {
-		return nil, err
-	}
-	answer.DroppedSecrets = dropped
-	return answer, nil
 }

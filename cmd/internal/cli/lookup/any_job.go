@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -66,26 +64,23 @@ func ParseTarget(arg string) (name string, rank *uint32, err error) {
 }
 
 // FullName returns the name that a number or a short name stands for. It returns a pattern or an
-// unknown name unchanged. If the servers cannot find jobs, every name counts as unknown.
+// unknown name unchanged. If the caller may not read jobs, every name counts as unknown.
 func FullName(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
 	if IsPattern(arg) {
 		return arg, nil
 	}
 	found, err := Find(ctx, cluster, arg)
-	if !IsNumber(arg) && (IsNotFound(err) || CannotFind(err)) {
+	if !IsNumber(arg) && (IsNotFound(err) || isRefused(err)) {
 		return arg, nil
 	}
-	return client.FoundName(found), IfTooOld(err, "the full name")
+	return client.FoundName(found), err
 }
 
-// CannotFind reports whether Find failed because the servers are too old, or refused the caller or
-// the name. The command should still send its own request, which works or gets a clearer error.
-func CannotFind(err error) bool {
-	switch client.RefusalOf(err).GetReason() {
-	case musterv1.Reason_REASON_UNSUPPORTED, musterv1.Reason_REASON_NOT_ALLOWED, musterv1.Reason_REASON_INVALID:
-		return true
-	}
-	return status.Code(err) == codes.Unimplemented
+// isRefused reports whether Find failed because the servers refused the caller or the name. The
+// command should still send its own request, which works or gets a clearer error.
+func isRefused(err error) bool {
+	reason := client.RefusalOf(err).GetReason()
+	return reason == musterv1.Reason_REASON_NOT_ALLOWED || reason == musterv1.Reason_REASON_INVALID
 }
 
 // NameToRead returns the full name for arg in a command that has --stale. A stale read must work
@@ -106,7 +101,7 @@ func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string,
 	}
 	meant, err := findNumber(ctx, cluster, arg)
 	if err != nil {
-		return "", 0, IfTooOld(err, "the full name")
+		return "", 0, err
 	}
 	name = client.FoundName(meant)
 	earlier, err = earlierRun(ctx, cluster, name, meant.GetJob().GetGeneration())
@@ -118,7 +113,7 @@ func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string,
 func CurrentName(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
 	name, earlier, err := Run(ctx, cluster, arg)
 	if earlier != 0 {
-		return "", earlierRunError(arg, name)
+		return "", fmt.Errorf("%s is an earlier run of job %s, which has ended; give the name for the latest run", arg, name)
 	}
 	return name, err
 }
@@ -133,14 +128,6 @@ func FullNames(ctx context.Context, cluster *client.Cluster, args []string, stal
 		names = append(names, name)
 	}
 	return names, nil
-}
-
-// IfTooOld replaces the error of servers that lack FindJob and ListJobs, and names a substitute.
-func IfTooOld(err error, substitute string) error {
-	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("cannot look up jobs: the servers are too old for that; upgrade them, or use %s", substitute)
-	}
-	return err
 }
 
 // Absent is the error for a name that has no world, although the cluster knows it. That is a job
@@ -169,7 +156,7 @@ func (a *Absent) Error() string {
 func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name string, generation uint64, retry func() error) error {
 	var tried uint64 // the generation of the last world for which the call was repeated
 	for IsNotFound(err) {
-		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // Older servers lack FindJob.
+		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation})
 		if IsAbsent(found) {
 			return &Absent{found}
 		}
@@ -185,7 +172,7 @@ func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name stri
 
 // FindAbsent returns nil unless the cluster knows a name that has no world.
 func FindAbsent(ctx context.Context, cluster *client.Cluster, name string, generation uint64) *Absent {
-	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // Older servers lack FindJob.
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation})
 	if IsAbsent(found) {
 		return &Absent{found}
 	}

@@ -12,8 +12,8 @@
 // short_name.go explains short names, number.go finds numbers, and task_range.go reads 3_[4-9].
 //
 // No job has the name of a world. So a command first treats the name as what it expects, and looks
-// for the other kind only if the cluster does not know the name. That also works with older
-// servers. A command that needs one world gets it from OnlyWorld, whose error lists the choices.
+// for the other kind only if the cluster does not know the name. A command that needs one world
+// gets it from OnlyWorld, whose error lists the choices.
 //
 // cli.TestCommands_TakeEachKindOfJob states the result of each command for each kind.
 package lookup

@@ -34,8 +34,8 @@ func IsNotFound(err error) bool {
 	return unknown || client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND
 }
 
-// Job fetches the job that req names, or returns nil. It ignores errors, as from a server too old
-// for jobs, since its callers then report their own failure to find a world.
+// Job fetches the job that req names, or returns nil. It ignores errors, since its callers then
+// report their own failure to find a world.
 func Job(ctx context.Context, cluster *client.Cluster, req *musterv1.JobsRequest) *musterv1.JobsResponse {
 	if answer, err := cluster.Jobs(ctx, req); err == nil && len(answer.GetJobs()) > 0 {
 		return answer

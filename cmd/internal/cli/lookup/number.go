@@ -25,20 +25,7 @@ func findNumber(ctx context.Context, cluster *client.Cluster, arg string) (*must
 	if isTask {
 		return findTask(ctx, cluster, number, index)
 	}
-	knowsTasks, err := cluster.Understands(ctx, &musterv1.FindJobRequest{WithTasks: true})
-	if err != nil {
-		return nil, err
-	}
-	found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: number, WithTasks: knowsTasks})
-	if err != nil || knowsTasks || fmt.Sprint(found.Job.GetGeneration()) == number {
-		return found, err
-	}
-	// Older servers prefer the end of a name, even if another job has that generation.
-	exact, err := findGeneration(ctx, cluster, number)
-	if err == nil && exact.Job.GetJob() != found.Job.GetJob() {
-		return nil, fmt.Errorf("several jobs have the number %s: %s, %s; use the whole name", number, found.Job.GetJob(), exact.Job.GetJob())
-	}
-	return found, unlessUnknown(err)
+	return cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: number, WithTasks: true})
 }
 
 // findGeneration returns the job with a generation, whatever other names end with that number.
@@ -75,33 +62,18 @@ func earlierRun(ctx context.Context, cluster *client.Cluster, name string, gener
 	return 0, nil
 }
 
-func earlierRunError(number any, name string) error {
-	return fmt.Errorf("%v is an earlier run of job %s, which has ended; give the name for the latest run", number, name)
-}
-
 // Bind gives a dependency the full name of its job. A number also sets its generation, so it never
-// means a job that takes the name later. Older rules know only names, so there Bind refuses the
-// generation of an earlier run.
+// means a job that takes the name later.
 func Bind(ctx context.Context, cluster *client.Cluster, d *musterv1.Dependency) (err error) {
 	if IsNumber(d.Name) {
 		found, err := findNumber(ctx, cluster, d.Name)
 		if err != nil {
-			return IfTooOld(err, "the full name")
+			return err
 		}
 		d.Name, d.Generation = client.FoundName(found), found.GetJob().GetGeneration()
 	}
 	if d.Generation == 0 {
 		d.Name, err = FullName(ctx, cluster, d.Name)
-		return err
 	}
-	isUnderstood, err := cluster.Understands(ctx, d)
-	if err != nil || isUnderstood {
-		return err
-	}
-	earlier, err := earlierRun(ctx, cluster, d.Name, d.Generation)
-	if earlier != 0 {
-		return earlierRunError(earlier, d.Name)
-	}
-	d.Generation = 0
 	return err
 }

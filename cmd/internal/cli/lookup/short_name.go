@@ -30,11 +30,6 @@ import (
 // dot sorts this one before those of users.
 const shortNameKey = ".muster-name"
 
-// ShortNameLabel returns the label that gives a job a short name.
-func ShortNameLabel(name string) *musterv1.Label {
-	return &musterv1.Label{Key: shortNameKey, Value: name}
-}
-
 // Stem truncates a name so that a dash and a number can be appended.
 func Stem(name string) string {
 	runes := []rune(name)
@@ -47,7 +42,7 @@ func Find(ctx context.Context, cluster *client.Cluster, arg string) (*musterv1.F
 	if IsNumber(arg) {
 		return findNumber(ctx, cluster, arg)
 	}
-	found, err := FindName(ctx, cluster, arg)
+	found, err := findName(ctx, cluster, arg)
 	mayBePart := isDigits(arg[strings.LastIndexByte(arg, '-')+1:])
 	if !IsNotFound(err) || !mayBePart {
 		return found, err
@@ -64,7 +59,7 @@ func Find(ctx context.Context, cluster *client.Cluster, arg string) (*musterv1.F
 
 // findPart returns the task or replica named by the full name of job plus suffix, or nil.
 func findPart(ctx context.Context, cluster *client.Cluster, job, suffix string) (*musterv1.FindJobResponse, error) {
-	whole, err := FindName(ctx, cluster, job)
+	whole, err := findName(ctx, cluster, job)
 	if err != nil {
 		return nil, unlessUnknown(err)
 	}
@@ -76,8 +71,8 @@ func findPart(ctx context.Context, cluster *client.Cluster, job, suffix string) 
 	return found, nil
 }
 
-// FindName returns the job that has a name, or else the caller's job with that short name.
-func FindName(ctx context.Context, cluster *client.Cluster, name string) (*musterv1.FindJobResponse, error) {
+// findName returns the job that has a name, or else the caller's job with that short name.
+func findName(ctx context.Context, cluster *client.Cluster, name string) (*musterv1.FindJobResponse, error) {
 	exact, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name})
 	if !IsNotFound(err) && !exact.GetJob().GetOnlyHistory() {
 		return exact, err
@@ -103,7 +98,7 @@ func findByShortName(ctx context.Context, cluster *client.Cluster, name string) 
 	list, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{
 		Mine:          true,
 		Patterns:      []string{Stem(name) + "-*"},
-		Labels:        []*musterv1.Label{ShortNameLabel(name)},
+		Labels:        []*musterv1.Label{{Key: shortNameKey, Value: name}},
 		EndedWithinNs: math.MaxInt64,
 	})
 	var latest *musterv1.JobSummary

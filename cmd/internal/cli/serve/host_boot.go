@@ -28,7 +28,7 @@ const bootGrace = 10 * time.Minute
 // is better served by an error at once.
 func setBootGrace(cfg *agent.Config, service *daemon.Systemd, inherited string) {
 	if inherited != "" {
-		cfg.GraceEnd, _ = time.ParseDuration(inherited) // older agents pass no duration
+		cfg.GraceEnd, _ = time.ParseDuration(inherited) // an agent has formatted it
 		return
 	}
 	cfg.GraceOfReturn = bootGrace

@@ -89,7 +89,7 @@ func describeFiles(preview storage.Preview) (warnings []string) {
 	doubt := preview.Identity.Doubt
 	if !doubt.Allows(storage.Position{}) { // There is one, and its loss was not accepted.
 		warnings = append(warnings, fmt.Sprintf("the log is in doubt, since its last write may be lost (%s); the server votes only after "+
-			"it has asked the others, so do not go back to v1.4.0 before that (runbook: damaged-files.md)", doubt.Cause))
+			"it has asked the others (runbook: damaged-files.md)", doubt.Cause))
 	}
 	if damage := preview.Covered; damage != nil {
 		warnings = append(warnings, fmt.Sprintf("the log is damaged (%s); a snapshot covers those entries, so the server drops them "+

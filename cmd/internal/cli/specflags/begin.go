@@ -46,8 +46,7 @@ func readBegin(text string) (clean, warning string, err error) {
 	return begin.Format(time.RFC3339Nano), warning, nil
 }
 
-// deferral returns what --hold and --begin ask for. It is nil if the job may start now, so that
-// older clusters accept --begin now.
+// deferral returns what --hold and --begin ask for. It is nil if the job may start now.
 func (f *Submit) deferral() *musterv1.Deferral {
 	deferral := &musterv1.Deferral{}
 	if f.hold {

@@ -203,7 +203,7 @@ func workingDirectory() (string, error) {
 }
 
 // splitName splits --name at the %j that stands for the job's number. A final "-%j" needs no
-// afterNumber, which older clusters would refuse.
+// afterNumber.
 //
 //	--name      name    numbered   afterNumber
 //	not given   ""      true       nil

@@ -3,7 +3,6 @@ package submit
 import (
 	"context"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,9 +18,6 @@ import (
 
 // defaultsPatience is how long a dry run waits for the defaults.
 const defaultsPatience = time.Second
-
-// poolDefaultsRules is the first version of the rules that follows fsm.WithDefaultsInPool.
-const poolDefaultsRules = 7
 
 // TeamLimits returns the limits of a team; nil if it has none, or if the name is empty.
 func TeamLimits(ctx context.Context, cluster *client.Cluster, team string) (*musterv1.TeamLimits, error) {
@@ -57,15 +53,13 @@ func addDefaults(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, s
 		hosts, _ = cluster.Hosts(ctx, &musterv1.HostsRequest{PageSize: fsm.MaxPage})
 	}
 	for _, spec := range specs {
-		asks := fsm.DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
-		if hosts != nil && status.GetState().GetMachineVersion() >= poolDefaultsRules {
-			spec.Resources = fsm.WithDefaultsInPool(spec, limits, team, allowedHosts(hosts.Hosts, &asks)).Resources
+		if hosts == nil {
+			const bringsGPU = false
+			spec.Resources = fsm.WithDefaultResources(spec, limits, bringsGPU).Resources
 			continue
 		}
-		bringsGPU := func(h *musterv1.HostView) bool {
-			return asks.AllowsHost(h.Name) && fsm.BringsSlotGPU(&musterv1.HostRecord{Team: h.Team, Spec: h.Spec}, h.Labels, spec, team)
-		}
-		spec.Resources = fsm.WithDefaultResources(spec, limits, slices.ContainsFunc(hosts.GetHosts(), bringsGPU)).Resources
+		asks := fsm.DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
+		spec.Resources = fsm.WithDefaultsInPool(spec, limits, team, allowedHosts(hosts.Hosts, &asks)).Resources
 	}
 	return true
 }

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/base"
@@ -30,7 +28,7 @@ const (
 )
 
 // Forecast returns when the job of a request would start, without creating it. The images must be
-// pinned. It returns nil and no error if the servers are too old to forecast.
+// pinned.
 func (r Request) Forecast(ctx context.Context, cluster *client.Cluster) (*musterv1.ForecastJobResponse, error) {
 	return r.askWhatIf(ctx, cluster, &musterv1.ForecastJobRequest{})
 }
@@ -53,12 +51,7 @@ func (r Request) askWhatIf(
 			return nil, err
 		}
 	}
-	answer, err := cluster.ForecastJob(ctx, question)
-	isTooOld := status.Code(err) == codes.Unimplemented || client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED
-	if isTooOld {
-		return nil, nil
-	}
-	return answer, err
+	return cluster.ForecastJob(ctx, question)
 }
 
 // noteWhatIf tells the user of a dry run when the job would start, and what would start it now.
@@ -69,14 +62,14 @@ func (r Request) noteWhatIf(c *base.Globals, cmd *cobra.Command, cluster *client
 	answer, err := r.askWhatIf(ctx, cluster, question)
 	log := cmd.ErrOrStderr()
 	switch {
-	case base.DetailOf(err).GetCode() == musterv1.Detail_CODE_SPEC_DIFFERS:
+	case client.RefusalOf(err).GetDetail().GetCode() == musterv1.Detail_CODE_SPEC_DIFFERS:
 		// The request lacks its environment, so even an equal job differs.
 		parse.Warn(log, "a job with this name exists already, so nothing new would be started")
 	case isRefused(err):
 		parse.Warn(log, "a submission would be refused: "+render.OneLine(client.RefusalOf(err).Message))
 	case err != nil:
 		parse.Warn(log, render.OneLine(err.Error()))
-	case answer != nil:
+	default:
 		beginUnixMs := max(question.GetWorld().GetDeferral().GetBeginUnixMs(), question.GetJob().GetDeferral().GetBeginUnixMs())
 		answer.Forecast = render.WithBegin(answer.Forecast, beginUnixMs)
 		for _, note := range render.WhatIfNotes(answer) {

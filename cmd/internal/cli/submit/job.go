@@ -67,7 +67,7 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	}
 	answer, err := Request{Job: p}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
-		return nameUnsupportedFlag(err)
+		return err
 	}
 	created := answer.Job
 	return submission[*musterv1.JobView]{

@@ -84,7 +84,7 @@ func shellRequest(f *specflags.Submit, cmd *cobra.Command, args []string) (*must
 	case strings.Contains(cmd.Flag("procs").Value.String(), ":"):
 		return nil, parse.Usagef("--procs: a shell cannot change its size; give one number")
 	}
-	// Without a lease, the label makes the leader stop the waiting job when this process is gone.
+	// The label keeps the job from running again, when no caller would come.
 	if err := flags.Parse([]string{"--needs", featureExec, "--label", fsm.AttendedLabel + "=shell", "--"}); err != nil {
 		return nil, err
 	}
@@ -109,14 +109,12 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 	if err != nil {
 		return err
 	}
-	if s.lease != nil {
-		req.Spec.Lease = &musterv1.CallerLease{Id: s.lease.ID()}
-	}
+	req.Spec.Lease = &musterv1.CallerLease{Id: s.lease.ID()}
 	askForLinks(req.Spec.Exec)
 	setPlaceholder(req.Spec) // the ranks only hold the resources, and the shell runs beside rank 0
 	answer, err := Request{World: req, Flags: f}.Finish(context.WithoutCancel(ctx), s.c, s.cmd, s.cluster, Create)
 	if err != nil {
-		return nameUnsupportedFlag(err)
+		return err
 	}
 	created := answer.World
 	s.name = cmp.Or(created.World, f.Name)

@@ -9,10 +9,9 @@ import (
 
 // The shell is an exec beside rank 0, whose program only holds the room. A FIFO in the directory of
 // the run ties them together: the shell's parent is its one lasting writer, and the rank reads it
-// to its end. So the job ends on its host, whatever happens to the caller.
+// until a shell has exited. So the caller can replace a shell that has died with the agent.
 //
-// If the caller holds a lease, the leader does that instead. The rank then ends only after a shell
-// has exited, so the caller can replace a shell that has died with the agent.
+// If the caller is killed or cut off, its lease ends, and the leader stops the job.
 
 // makeFIFO creates the FIFO, and inserts its path as $1. Both scripts begin with it, since either
 // may run first. MUSTER_PREEMPTED is the only variable that shows an exec the run's directory.
@@ -26,10 +25,11 @@ const onlyRank0 = `PATH=/usr/bin:/bin:$PATH
 [ "${MUSTER_RANK:-$RANK}" = 0 ] || exec sleep 2147483647
 `
 
-// leasedScript replaces placeholderScript in a job with a lease. It also opens the FIFO for
-// writing, so it reads no end until a shell has exited. It then awaits that end, since the rank's
-// exit would kill the shell's parent before that has passed on the exit code.
-const leasedScript = onlyRank0 + makeFIFO + `[ -p "$1" ] || { echo "cannot create $1"; exit 1; }
+// placeholderScript is the program of the ranks. It also opens the FIFO for writing, so it reads no
+// end until a shell has exited. It then awaits that end, since the rank's exit would kill the
+// shell's parent before that has passed on the exit code. The pause of 1 s lets a shell save its
+// history, before the end of the rank kills it.
+const placeholderScript = onlyRank0 + makeFIFO + `[ -p "$1" ] || { echo "cannot create $1"; exit 1; }
 exec <>"$1"
 while read -r line && [ "$line" != exited ]; do
 	parent=$line
@@ -39,17 +39,6 @@ trap - TERM
 exec 3<"$1"
 exec <&3
 while read -r line; do :; done`
-
-// placeholderScript is the program of the ranks. If no shell comes, a background process opens and
-// closes the FIFO after 60 s, which ends the wait. The pauses of 1 s let a shell save its history,
-// before the end of the rank kills it.
-const placeholderScript = onlyRank0 + makeFIFO + `{ sleep 60; : >"$1"; } &
-exec <"$1"
-read -r parent || { echo "its caller has not come"; exit; }
-trap 'kill -HUP "$parent"; sleep 1; exit 143' TERM
-while read -r line; do ending=$line; done
-trap - TERM
-[ "$ending" = exited ] || { echo "its caller has gone"; sleep 1; }`
 
 // enterScript runs the shell that its argument names, or else the account's login shell. The shell
 // does not inherit the FIFO, so its background processes cannot keep the job alive. If sh would
@@ -84,9 +73,6 @@ func lacksTools(world *musterv1.WorldView) bool {
 // ": muster shell", by which people recognize it in a list of jobs.
 func setPlaceholder(spec *musterv1.WorldSpec) {
 	script := placeholderScript
-	if spec.Lease != nil {
-		script = leasedScript
-	}
 	if spec.Exec.Image != nil {
 		script = checkTools + script
 	}

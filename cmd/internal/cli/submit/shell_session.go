@@ -44,7 +44,7 @@ type shell struct {
 	c          *base.Globals
 	cmd        *cobra.Command
 	cluster    *client.Cluster
-	lease      *attend.Lease // nil in an older cluster
+	lease      *attend.Lease
 	keyboard   inspect.Keyboard
 	name       string
 	generation uint64
@@ -81,7 +81,7 @@ func (s *shell) run(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (err 
 // mayReplaceShell reports whether a shell that ran was lost, while its job goes on.
 func (s *shell) mayReplaceShell(ctx context.Context, err error) bool {
 	aborted, isAborted := errors.AsType[inspect.AbortedError](err)
-	return isAborted && aborted.HadOutput && s.lease != nil && ctx.Err() == nil
+	return isAborted && aborted.HadOutput && ctx.Err() == nil
 }
 
 // attend waits for the job, and connects the terminal until the shell has ended.
@@ -174,8 +174,7 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 	return running, cmp.Or(err, failure)
 }
 
-// explainer returns a function that prints why the job waits, when the reason changes. Its queries
-// also keep a job without a lease alive.
+// explainer returns a function that prints why the job waits, when the reason changes.
 func (s *shell) explainer(ctx context.Context) func(*musterv1.WorldView) {
 	var shown string
 	var shownAt time.Time

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -104,7 +103,7 @@ func submitWorld(
 	}
 	answer, err := Request{World: req, Flags: f}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
-		return nameUnsupportedFlag(err)
+		return err
 	}
 	created := answer.World
 	created.World = cmp.Or(created.World, f.Name)
@@ -115,26 +114,6 @@ func submitWorld(
 			return inspect.FollowWorld(c, cmd, cluster, created.World, created.Generation, fsm.MaxSize(req.Spec))
 		},
 	}.report(c, cmd, f.Wait)
-}
-
-// newerSettings maps the fields that older clusters refuse to the flags or keys that set them.
-var newerSettings = map[string]string{
-	"log_file": "--log-file", "requeue_at_limit": "--requeue-at-limit", "max_failed": "--max-failed", "private": "--private",
-	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",
-	"whole_hosts": "--whole-hosts", ".hosts": "--hosts", "avoid_hosts": "--avoid-hosts", "error_file": "--error-file",
-	"requeue": "--requeue", "after_namesakes": "--after-namesakes", "only_failure": "--after-failure", "script": "--store-script",
-	"image": "--image", "deferral": "--hold or --begin", "on_start": "--after-start",
-}
-
-// nameUnsupportedFlag adds the responsible flag to the error if an older cluster refuses a field.
-func nameUnsupportedFlag(err error) error {
-	refusal := client.RefusalOf(err)
-	for field, words := range newerSettings {
-		if refusal.GetReason() == musterv1.Reason_REASON_UNSUPPORTED && strings.HasSuffix(refusal.Field, field) {
-			return fmt.Errorf("cannot use %s: %w", words, err)
-		}
-	}
-	return err
 }
 
 // sendableEnvironment returns the environment unless the cluster is open, where it would travel

@@ -1,17 +1,10 @@
 package launch
 
 import (
-	"regexp"
 	"strings"
 
 	musterv1 "muster/proto/muster/v1"
 )
-
-// pauseReason matches the reason of a world that is still Restarting, but not for a new cause.
-var pauseReason = regexp.MustCompile(`^attempt \d+ begins after a pause`)
-
-// saysPause stands in for CODE_PAUSES under older rules.
-func saysPause(e *musterv1.Event) bool { return pauseReason.MatchString(e.GetText()) }
 
 // restartsFor reports whether the event e begins a restart whose cause is the given stall. The
 // texts are then equal, or e ends with what follows the first colon in the stall's text.

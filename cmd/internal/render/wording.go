@@ -2,31 +2,13 @@ package render
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
-// teamLimit returns the field team_limit, or finds the limit in the notes of an older server.
-func teamLimit(world *musterv1.ExplainResponse) string {
-	if world.GetQueueNote() != "" {
-		return world.TeamLimit
-	}
-	limit := regexp.MustCompile(`in the queue: ([^;]*(?:team \S+ (?:has a|may hold|is reserved)|limit per user)[^;]*)`)
-	for _, note := range world.GetNotes() {
-		if match := limit.FindStringSubmatch(note); match != nil {
-			return match[1]
-		}
-	}
-	return ""
-}
-
-// saysStalled stands in for CODE_STALLED under older rules.
-func saysStalled(cause *musterv1.Cause) bool { return cause.GetExit().GetFailure() == "no progress" }
-
-// The rest of this file only arranges sentences for display.
+// This file arranges the cluster's sentences for display. It decides nothing else by them.
 
 // cutStuckPlace splits a cause before the place in the code where a rank was stuck.
 func cutStuckPlace(text string) (sentence, where string, found bool) {
@@ -73,7 +55,7 @@ func reasonOrTrouble(c *musterv1.Condition, trouble *musterv1.Trouble) string {
 }
 
 // withTrouble puts the trouble of a job before the rest of its cell in a list. Idle GPUs and a slow
-// rank have shorter forms, which also work with older servers.
+// rank have shorter forms.
 func withTrouble(job *musterv1.JobSummary, rest string) string {
 	trouble := job.Trouble
 	marked := joinGiven("; ", idleText(job), slowText(job.Slow), rest)
