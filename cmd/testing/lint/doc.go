@@ -20,7 +20,7 @@
 //	proto_test.go        no stored message has a map
 //	purity_test.go       the state machine is deterministic
 //	real_time_test.go    "make test-real" finds each test that needs real time
-//	sentences_test.go    only files named old_texts search our own messages
+//	sentences_test.go    only files named wording or stored_texts search our own messages
 //	tree_test.go         each package of the binary has a doc.go
 //
 // Each check also runs on snippets that violate it, so a check that no longer finds anything fails.

@@ -16,7 +16,8 @@ import (
 )
 
 // Our messages may change, and they quote users. So code decides by a code or a typed error, and
-// only files named *old_texts.* search a message: for older peers and data, or to reword advice.
+// only two kinds of files search a message. A file named *wording.* rewords or matches our own texts,
+// and one named *stored_texts.go interprets the texts in the stored records of earlier releases.
 //
 // The check reads the syntax. It finds a search or comparison that has a phrase as a literal or a
 // constant, and any search of an error's text, a Message or a Reason. It does not follow variables.
@@ -40,7 +41,7 @@ var foreignTexts = map[string]string{
 }
 
 var (
-	oldTextsFile = regexp.MustCompile(`old_texts\.(go|js|py)$`)
+	searchingFile = regexp.MustCompile(`[/_](wording\.(go|js|py)|stored_texts\.go)$`)
 	// phrase matches two words, or one word between spaces.
 	phrase = regexp.MustCompile(`[a-zA-Z]{2}[,:;]? [-'` + "`" + `]*[a-zA-Z]| [a-z]{2,} `)
 	// commandPath matches the name of a command, which is not a message.
@@ -163,7 +164,7 @@ func TestSentences_DecideNothing(t *testing.T) {
 		}
 	}
 	for name, file := range files {
-		if oldTextsFile.MatchString(name) || foreignTexts[name] != "" {
+		if searchingFile.MatchString(name) || foreignTexts[name] != "" {
 			continue
 		}
 		for _, at := range known.searches(file) {
@@ -209,7 +210,7 @@ func TestSentences_DecideNothingInScripts(t *testing.T) {
 	for name, text := range textFiles(t) {
 		dir := path.Dir(name)
 		isOurs := dir == "deploy/python/muster" || (dir == "cmd/internal/console/static" && path.Base(name) != "preact.js")
-		if isOurs && !oldTextsFile.MatchString(name) {
+		if isOurs && !searchingFile.MatchString(name) {
 			checked[path.Ext(name)]++
 			assert.Empty(t, scriptSearch.FindAllString(text, -1), "%s searches a message; %s", name, useCode)
 		}
