@@ -39,6 +39,7 @@ func TestDrain_WarnsOfAHostThatIsLostWithoutAStop(t *testing.T) {
 	require.NoError(t, err)
 	server := grpc.NewServer()
 	musterv1grpc.RegisterSystemServiceServer(server, &silentHost{})
+	musterv1grpc.RegisterClusterServiceServer(server, &fake{})
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
 

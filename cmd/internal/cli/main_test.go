@@ -519,7 +519,7 @@ func TestExamples_AreValid(t *testing.T) {
 		}
 		code, _, errs := muster(t, slices.Insert(args, end, "--servers", address)...)
 		// This server has no living job, and no exec.
-		refusals := map[string]string{"forward": "has ended", "hold": "has ended", "release": "has ended", "ssh-proxy": "older release"}
+		refusals := map[string]string{"forward": "has ended", "hold": "has ended", "release": "has ended", "ssh-proxy": "not implemented"}
 		if refusal := refusals[args[0]]; refusal != "" {
 			require.Equal(t, 1, code, example)
 			require.Contains(t, errs, refusal, example)

@@ -47,7 +47,7 @@ func (r *jobRow) deferralReason() string {
 	switch {
 	case r.job.Redacted: // its summary has only the kind of reason
 		return deferralReasons[r.job.Obstacle]
-	case obstacleOf(r.job) == musterv1.JobSummary_OBSTACLE_DEPENDENCY:
+	case r.job.Obstacle == musterv1.JobSummary_OBSTACLE_DEPENDENCY:
 		return r.holdReason()
 	}
 	return deferralReasons[fsm.ObstacleOf(r.deferral)]

@@ -52,7 +52,7 @@ func exitCodeOfJob(ctx context.Context, cluster *client.Cluster, job *musterv1.J
 	}
 	isOwnCode := hasExited(cause)
 	if cause == nil { // only the summary is left
-		isOwnCode = outcomeOfJob(job, nil).failure == musterv1.Failure_FAILURE_EXIT
+		isOwnCode = outcomeOfJob(job).failure == musterv1.Failure_FAILURE_EXIT
 	}
 	if !isOwnCode {
 		return 1
