@@ -36,6 +36,7 @@ import (
 type fake struct {
 	musterv1grpc.UnimplementedSystemServiceServer
 	musterv1grpc.UnimplementedClusterServiceServer
+	musterv1grpc.UnimplementedAccessServiceServer
 	upserted *musterv1.UpsertWorldRequest
 	viewed   atomic.Pointer[musterv1.ViewRequest] // atomic, since an abandoned call may run concurrently with the next
 	restored []byte
@@ -218,6 +219,7 @@ func (f *fake) serve(t *testing.T) (address string) {
 	server := grpc.NewServer()
 	musterv1grpc.RegisterSystemServiceServer(server, f)
 	musterv1grpc.RegisterClusterServiceServer(server, f)
+	musterv1grpc.RegisterAccessServiceServer(server, f)
 	musterv1grpc.RegisterJobServiceServer(server, fakeJobs{hasJobs: f.hasJobs, lacksLeader: f.lacksLeader})
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(port.GRPC()) })

@@ -55,7 +55,7 @@ func recordedRows() (rows []*jobRow) {
 	long.Ranks, long.RanNs, long.TimeLimitNs = 2, 4e9, int64(90*time.Minute)
 	long.Labels = append(long.Labels, &musterv1.Label{Key: slurm.LabelCPUs, Value: "4"})
 	next := summaryOf(21, "qnext", musterv1.Status_STATUS_PENDING, "")
-	next.Reason = "waits for the end of qlong-20"
+	next.Obstacle = musterv1.JobSummary_OBSTACLE_DEPENDENCY
 	for _, job := range []*musterv1.JobSummary{summaryOf(17, "qgood_long_name", musterv1.Status_STATUS_COMPLETED, "v1"), bad, killed, long, next} {
 		rows = append(rows, rowOfRoot(job))
 	}
