@@ -124,7 +124,7 @@ func Check(m proto.Message) error {
 	case *musterv1.TakeRequest, *musterv1.OpenBrowserRequest:
 		return maxBytes("request", proto.Size(m), maxText)
 	case *musterv1.SetGroupRuleRequest:
-		if m.GetGroup() == "" { // without a field of version 7, the request would reach the log of older rules
+		if m.GetGroup() == "" {
 			return Invalid("group", "name a Unix group")
 		}
 		return write(m, m.GetMeta())

@@ -56,9 +56,6 @@ var beforeLastLine = sync.OnceValue(func() *regexp.Regexp {
 
 // BatchAdvice returns a reason, a note or a refusal for the owner of a job with Exec.Steps. Where
 // text advises a flag of `muster submit`, the result has an option of sbatch or a #MUSTER line.
-//
-// Deprecated: It depends on the wording of messages. Servers reword their answers already, and
-// programs should decide by the field Detail.
 func BatchAdvice(text string) string {
 	if !strings.Contains(text, "--") {
 		return text
