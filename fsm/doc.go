@@ -95,7 +95,8 @@
 //	rules_log_texts_waiting.go    the stored text on why a world lacks hosts
 //	rules_log_texts_words.go      "job" and "rank" in texts that older rules word otherwise
 //	rules_log_details.go          the codes beside refusals, conditions and causes
-//	rules_log_old_texts.go        facts that older rules and agents tell only in words
+//	rules_log_stored_texts.go     facts that older rules and agents have told only in words
+//	rules_log_wording.go          how refusals and reasons are reworded
 //	rules_log_restore.go          how a file replaces the state of a running cluster
 //	rules_log_restore_numbers.go  the gap in the numbers of jobs after a restore
 //

@@ -13,7 +13,7 @@ import (
 //	condition or cause   State.detail              that returns nil
 //	refusal              withDetail, refuseWith    Apply removes the detail; a read keeps it
 //
-// Records from before the gate have only their sentences, which rules_log_old_texts.go reads.
+// Records from before the gate have only their sentences, which rules_log_stored_texts.go reads.
 
 // detail returns a detail to store, or nil under older rules.
 func (s *State) detail(code musterv1.Detail_Code) *musterv1.Detail {
