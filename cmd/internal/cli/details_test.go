@@ -36,7 +36,8 @@ func TestAnswers_HaveFieldsForTheirSentences(t *testing.T) {
 	}
 	large := "wrap-" + p.sbatch(t, "--wrap sleep --cpus-per-task 9")
 	awaitNote(large, false)
-	_, err := p.root.Cluster().SetTeam(t.Context(), &musterv1.SetTeamRequest{Team: "vision", Limits: &musterv1.TeamLimits{Slots: new(uint32(1))}})
+	limits := &musterv1.TeamLimits{Slots: new(uint32(1))}
+	_, err := p.root.Cluster().SetTeam(t.Context(), &musterv1.SetTeamRequest{Team: "vision", Limits: limits})
 	require.NoError(t, err)
 	awaitNote(large, true)
 }

@@ -16,8 +16,9 @@ import (
 )
 
 // Our messages may change, and they quote users. So code decides by a code or a typed error, and
-// only two kinds of files search a message. A file named *wording.* rewords or matches our own texts,
-// and one named *stored_texts.go interprets the texts in the stored records of earlier releases.
+// only two kinds of files search a message. A file named *wording.* rewords or matches our own
+// texts, and one named *stored_texts.go interprets the texts in the stored records of earlier
+// releases.
 //
 // The check reads the syntax. It finds a search or comparison that has a phrase as a literal or a
 // constant, and any search of an error's text, a Message or a Reason. It does not follow variables.

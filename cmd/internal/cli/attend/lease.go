@@ -24,8 +24,8 @@ const (
 	donePatience = 2 * time.Second
 )
 
-// A Lease lasts until Close, or the death of this process. A step from outside its job may have a nil
-// Lease, and then ends with its connection.
+// A Lease lasts until Close, or the death of this process. A step from outside its job may have a
+// nil Lease, and then ends with its connection.
 type Lease struct {
 	cluster *client.Cluster
 	id      []byte

@@ -14,8 +14,8 @@ import (
 // Each job has an account and a QOS. Both are only names: they select no team, and grant nothing.
 // A caller that may not read a private job sees the defaults.
 
-// recordOf returns the batch record of a job. Brief listings, and the history of older rules, have only
-// its labels.
+// recordOf returns the batch record of a job. Brief listings, and the history of older rules, have
+// only its labels.
 func recordOf(job *musterv1.JobSummary) *musterv1.BatchRecord {
 	if job.Batch != nil {
 		return job.Batch

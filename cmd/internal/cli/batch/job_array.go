@@ -63,8 +63,8 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	return a.rows, nil
 }
 
-// limitOfNewTasks returns the time limit with which the tasks of an array start. The summary may have
-// the limit of living tasks instead, and somebody may have changed that one.
+// limitOfNewTasks returns the time limit with which the tasks of an array start. The summary may
+// have the limit of living tasks instead, and somebody may have changed that one.
 func limitOfNewTasks(array *jobRow, view *musterv1.JobView) time.Duration {
 	if view.NewTaskTimeLimitNs == nil { // the array has ended
 		return cmp.Or(time.Duration(array.spec.GetTimeLimitNs()), array.limit)

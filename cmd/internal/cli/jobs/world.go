@@ -100,7 +100,9 @@ func newWorldLabel(c *base.Globals) *cobra.Command {
 				if world.GetSpec() == nil {
 					return nil, fmt.Errorf("world %s has not been created yet: label it with 'muster world create %s --label …'", name, name)
 				}
-				req := &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: name}, LabelsOnly: true, Labels: labels, LabelRevision: revision}
+				req := &musterv1.UpsertWorldRequest{
+					Spec: &musterv1.WorldSpec{World: name}, LabelsOnly: true, Labels: labels, LabelRevision: revision,
+				}
 				return cluster.UpsertWorld(ctx, req)
 			}
 			return worldCommand[*musterv1.UpsertWorldResponse]{

@@ -28,8 +28,9 @@ func askForLinks(program *musterv1.Exec) {
 	slices.SortFunc(program.Variables, func(a, b *musterv1.Label) int { return cmp.Compare(a.Key, b.Key) })
 }
 
-// linksScript precedes enterScript. An agent that cannot offer its binary leaves the caller's path in
-// the variable, which its host may lack. A subshell keeps the user's variables from being overwritten.
+// linksScript precedes enterScript. An agent that cannot offer its binary leaves the caller's path
+// in the variable, which its host may lack. A subshell keeps the user's variables from being
+// overwritten.
 func linksScript() string {
 	const script = `if [ -n "$VARIABLE" ] && [ -n "$MUSTER_PREEMPTED" ] && (
 	binary=$(command -v "$VARIABLE" || command -v muster) && command -p mkdir -p "LINKS" || exit
