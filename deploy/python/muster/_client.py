@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, cast, overlo
 
 from . import _names, _submit, api
 from ._array import Indexes
-from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldEnded
+from ._errors import EventsLost, NotFound, Timeout, Unavailable, WorldEnded
 from ._find import FoundJob, to_statuses
 from ._handle import ENDED, JobHandle
 from ._identity import Identity, split

@@ -51,11 +51,15 @@ class Server(grpc.GenericRpcHandler):
         return client
 
     def command(self, *args: str) -> api.UpsertWorldRequest:
-        """Return the request that a command sends."""
+        """Return the request that a command sends, without the fields that only the command sets."""
         command = [os.environ["TEST_MUSTER"], "--servers", self.address, "--insecure", *args]
         done = subprocess.run(command, capture_output=True, text=True)
         self.test.assertEqual(0, done.returncode, done.stderr)
-        return self.upserts.pop()
+        request = self.upserts.pop()
+        request.ClearField("number_if_taken")
+        if isinstance(request, api.SubmitJobRequest):
+            request.ClearField("keep_job_restart")  # no server reads it
+        return request
 
 
 def directory(test: unittest.TestCase) -> str:

@@ -6,8 +6,8 @@ from datetime import timedelta
 from pathlib import Path
 from unittest import mock
 
+from fake import Server
 from harness import SERVERS, operator, token
-from test_version import as_version_1
 
 import muster
 from muster import api
@@ -104,7 +104,9 @@ class Input(unittest.TestCase):
         operator.create_world("update", ["old", "x"], env={"A": "1", "B": "2"}, secret_env={"KEY": "k"}, cwd="/srv", on=NOWHERE)
         operator.update_world("update", env={"C": "3"}, unset_env=["B"])
         self.assertEqual((["old", "x"], {"A": "1", "C": "3"}, ["KEY"], "/srv"), present())
-        with as_version_1([]), self.assertWarnsRegex(RuntimeWarning, "dropped the secret variables KEY"):
-            operator.update_world("update", ["new"], env={"A": "4"}, cwd="")
-        self.assertEqual((["new"], {"A": "4", "C": "3"}, [], ""), present())
+        operator.update_world("update", ["new"], env={"A": "4"}, cwd="")
+        self.assertEqual((["new"], {"A": "4", "C": "3"}, ["KEY"], ""), present())
+        server = Server(self, Restart=lambda *_: api.RestartResponse(dropped_secrets=["KEY"]))
+        with self.assertWarnsRegex(RuntimeWarning, "dropped the secret variables KEY"):
+            server.client().update_world("update", ["new"])
         operator.stop("update")

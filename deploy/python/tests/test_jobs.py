@@ -119,7 +119,6 @@ class Requests(unittest.TestCase):
                 self.client.submit(["python3", "trial.py"], export="PATH", **keywords)
                 sent = self.server.upserts.pop()
                 typed = self.server.command("submit", "--export", "PATH", *flags, "--", "python3", "trial.py")
-                typed.ClearField("number_if_taken")  # only the command asks for that
                 self.assertEqual(sent, typed)
 
     def test_same_stored_script_as_a_file(self) -> None:
