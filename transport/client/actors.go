@@ -59,7 +59,9 @@ func (m *Member) reportRecovery(ctx context.Context, rank *Rank, proc id.ProcID,
 	if err != nil {
 		return fmt.Errorf("report recovery: %w", err)
 	}
-	change := actorChange{rank: rank, actor: &musterv1.FailedActor{Actor: recovered.Actor, Pid: recovered.PID}, recovered: make(chan struct{})}
+	change := actorChange{
+		rank: rank, actor: &musterv1.FailedActor{Actor: recovered.Actor, Pid: recovered.PID}, recovered: make(chan struct{}),
+	}
 	if !m.addActorChange(change) {
 		return fmt.Errorf("report recovery of %s: %d reports are pending already", recovered, maxActorChanges)
 	}

@@ -149,7 +149,8 @@ func (m *Member) Err() error {
 
 // Refused returns why servers last refused the member, or why the member did not trust them. It is
 // nil again once a leader has acknowledged a report. The member keeps retrying, since the cause may
-// pass, for example with a restore or an upgrade. An election or a server that is down is no refusal.
+// pass, for example with a restore or an upgrade. An election or a server that is down is not a
+// refusal.
 func (m *Member) Refused() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -14,11 +14,12 @@ import (
 // A server that reports older rules than a request needs is not always too old. Its Status tells
 // the cases apart, since it has the version of each node's binary:
 //
-//	the server or its cluster                                    the request
-//	a new binary that leads, or knows no leader                  is sent; the server refuses it with its reason
-//	the leader serves under the older rules                      fails with REASON_UNSUPPORTED and the remedy
-//	all nodes that answer are older than version.OldestRelease   likewise
-//	anything else: it starts, it lags, or the others are newer   is retried, at the leader if there is one
+//   - A new binary that leads, or that knows no leader, gets the request. It refuses with its own
+//     reason.
+//   - If the leader serves under the older rules, or all nodes that answer are older than
+//     version.OldestRelease, the request fails with REASON_UNSUPPORTED and the remedy.
+//   - Otherwise the server starts, lags, or is older than the others. The request is retried, at
+//     the leader if there is one.
 //
 // A binary is new if its version is above version.Oldest. It serves nothing under older rules, and
 // moves to its own rules by itself.

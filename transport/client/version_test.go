@@ -170,7 +170,8 @@ func requireTooOld(t *testing.T, err error, remedy string) {
 }
 
 func TestVersion_AnOlderClusterGetsNoRequest(t *testing.T) {
-	const transfer, restart = "activate the new rules with 'muster cluster transfer-leader'", "activate the new rules by restarting the server"
+	const transfer = "activate the new rules with 'muster cluster transfer-leader'"
+	const restart = "activate the new rules by restarting the server"
 	old, inactive := release{tooOld, tooOld}, release{version.Oldest, tooOld}
 	for name, test := range map[string]struct {
 		leader   string
@@ -215,7 +216,8 @@ func TestVersion_AnOlderClusterCanBeUpgraded(t *testing.T) {
 		_, _ = c.RemoveNode(ctx, &musterv1.RemoveNodeRequest{ServerId: "n2", Successor: "n3"})
 		_, _ = c.TransferLeader(ctx, &musterv1.TransferLeaderRequest{Node: "n2"})
 		require.Equal(t, []string{
-			"n1 ClusterService/SaveState", "n1 ClusterService/RejoinNode", "n1 ClusterService/RemoveNode", "n1 ClusterService/TransferLeader",
+			"n1 ClusterService/SaveState", "n1 ClusterService/RejoinNode",
+			"n1 ClusterService/RemoveNode", "n1 ClusterService/TransferLeader",
 		}, m.received.all())
 	})
 }
@@ -343,7 +345,8 @@ func TestVersion_ANewFieldAwaitsItsRules(t *testing.T) {
 		c := m.client(t, "n1")
 		send := func() error {
 			_, err := do(inAMinute(t), c, call{op: "create"}, func(ctx context.Context, conn grpc.ClientConnInterface) (any, error) {
-				return nil, conn.Invoke(ctx, musterv1grpc.SystemService_UpsertWorld_FullMethodName, newestRequest(t), &musterv1.UpsertWorldResponse{})
+				const method = musterv1grpc.SystemService_UpsertWorld_FullMethodName
+				return nil, conn.Invoke(ctx, method, newestRequest(t), &musterv1.UpsertWorldResponse{})
 			})
 			return err
 		}

@@ -135,7 +135,8 @@ export function jobList() {
   const days = DAYS.includes(option("days")) ? Number(option("days")) : 1;
   const statuses = STATUSES.filter(s => s === option("status"));
   const request = {
-    mine, labels, statuses, patterns: nameContains ? [`*${nameContains}*`] : [], endedWithinNs: String(days * 86_400e9), forecast: true, withPool: true,
+    mine, labels, statuses, patterns: nameContains ? [`*${nameContains}*`] : [], endedWithinNs: String(days * 86_400e9),
+    forecast: true, withPool: true,
   };
   // Steps and the reasons of the scheduler cause no events, so the list is also polled.
   const q = query("jobs", { args: [request, hasLeader()], on: e => Boolean(e.job || e.world), every: 5000 }, () => read(request));
@@ -160,7 +161,8 @@ export function jobList() {
 
 /** Queries what a name means. @param {string} name @param {string} generation */
 export const findJob = (name, generation) => hasLeader()
-  ? query(`find ${name} ${generation}`, { every: 5000 }, () => call("JobService/FindJob", { name, generation: generation || "0", forecast: true })) : null;
+  ? query(`find ${name} ${generation}`, { every: 5000 },
+    () => call("JobService/FindJob", { name, generation: generation || "0", forecast: true })) : null;
 
 /**
  * Shows a job or a task that has no page of its own, or else nothing.

@@ -38,7 +38,7 @@ import (
 // remaining ranks can open those until world B starts on them, or followFence finds them free.
 //
 // Commands beside a rank share its group, and a parked process has a fenced group of its own. The
-// stored order of an old job may list only the GPUs of its place, which then keeps a separate fence.
+// stored order of an old job may list only the GPUs of its place, which then has its own fence.
 //
 // The drivers' libraries number only the GPUs that they can open, so a change of the fence can
 // change the numbers. Ranks that share their fence with another place get UUIDs where possible.

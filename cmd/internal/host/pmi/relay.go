@@ -12,7 +12,7 @@ import (
 
 // Offer returns the PMI settings for the keeper of a rank, or nil for no PMI. Unless the world has
 // chosen, PMI is offered to programs that link MPI, in worlds with several ranks and no mpirun. A
-// stored order may lack RelaysPmi, and the other ranks of its attempt have then started without PMI.
+// stored order may lack RelaysPmi, and the other ranks of its attempt then have no PMI either.
 func Offer(order *musterv1.SpawnOrder) *keeper.MPI {
 	exec := order.GetExec()
 	ifLinked := exec.Mpi == nil && order.GetWorldSize() > 1 && !exec.GetMpirun()
