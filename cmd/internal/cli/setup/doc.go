@@ -6,7 +6,9 @@
 // change. Once a service has state, changing an existing value requires --force. They never restart
 // a running service, since that could cost a quorum or stop jobs.
 //
-// They read the files as systemd and the server do, and keep what an administrator has written
-// there: see env_file.go and yaml_file.go. machine.go has the access to the system, so that tests
-// can replace it.
+// They change the files that administrators edit too: see env_file.go and yaml_file.go. A file of
+// their own would override those edits, such as the peers that a runbook sets in server.yaml. The
+// previous release would not read it, so going back would lose settings such as --fence-gpus.
+//
+// machine.go has the access to the system, so that tests can replace it.
 package setup

@@ -2,6 +2,11 @@ package setup
 
 import "strings"
 
+const (
+	lineBreaks = "\r\n"
+	blanks     = " \t"
+)
+
 // quoteForSystemd returns the value of a variable that expands to exactly these words. systemd
 // unquotes twice: when it reads the environment file, and when it splits the variable in ExecStart.
 func quoteForSystemd(words []string) string {
@@ -44,4 +49,9 @@ func splitAsSystemd(value string) (words []string) {
 		words = append(words, string(word))
 	}
 	return words
+}
+
+// skip returns the first offset, from at on, that has none of the characters.
+func skip(text string, at int, characters string) int {
+	return len(text) - len(strings.TrimLeft(text[at:], characters))
 }

@@ -41,7 +41,7 @@ All servers share one secret, which 'muster secret new' creates. Copy the secret
 /var/lib/muster/secret, or pass it in a file or on stdin. An existing secret is never replaced.
 
 The command writes the settings to /etc/muster/server.yaml, including any flags of 'muster server'
-that follow --. It checks the new configuration first, and keeps all other lines of the file.
+that follow --. It checks the new configuration first, and keeps the other settings and the comments.
 You can repeat the command. It does not restart a running server.`,
 		Example: `  muster setup server --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
   ssh n1 cat /var/lib/muster/secret | muster setup server - --join 10.0.0.1
@@ -72,7 +72,7 @@ func (r *serverRun) setUp() error {
 	if !hasData && r.peers == "" && r.join == "" {
 		return parse.Usagef("specify --peers for a new cluster, or --join to add this server to a running one")
 	}
-	current := r.config.values()
+	current := r.config.values
 	r.findUntried(current, hasData)
 	secretFile, namingIt := r.findSecret()
 	wanted = append(r.withListen(wanted, current["listen"]), namingIt...)

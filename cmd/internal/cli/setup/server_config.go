@@ -44,7 +44,7 @@ func (r *serverRun) variableOf(option string) (name, value string) {
 // option returns the value that the service gets from its two files.
 func (r *serverRun) option(name string) string {
 	_, value := r.variableOf(name)
-	return cmp.Or(value, r.config.values()[name])
+	return cmp.Or(value, r.config.values[name])
 }
 
 func (r *serverRun) dataDir() string {
@@ -87,7 +87,7 @@ func meaningOf(s setting) (string, error) {
 // writeConfig applies the changes to the file, if the server would start with the result.
 func (r *serverRun) writeConfig(changes []change, owner *syscall.Credential) (err error) {
 	service := &account{ids: owner, dir: r.path(serverHome), env: []string{"HOME=" + serverHome}}
-	for _, a := range r.variables.assignments() {
+	for _, a := range r.variables.assignments {
 		service.env = append(service.env, a.name+"="+a.value)
 	}
 	check := func(path string) error {
@@ -98,22 +98,23 @@ func (r *serverRun) writeConfig(changes []change, owner *syscall.Credential) (er
 		}
 		return nil
 	}
-	edited := r.config
-	for _, c := range changes {
-		edited, err = edited.with(c.setting)
-		if err != nil {
-			return fmt.Errorf("cannot set %s in %s: %w", c.key, serverConfig, err)
-		}
-	}
 	if len(changes) == 0 {
 		err = check(r.path(serverConfig))
 	} else {
-		err = r.replace(serverConfig, edited.text(), check)
+		err = r.replaceConfig(changes, check)
 	}
 	if err == nil {
 		r.report(serverConfig, changes)
 	}
 	return err
+}
+
+func (r *serverRun) replaceConfig(changes []change, check func(path string) error) error {
+	edited, err := r.config.with(changes)
+	if err != nil {
+		return fmt.Errorf("cannot change %s: %w", serverConfig, err)
+	}
+	return r.replace(serverConfig, edited, check)
 }
 
 // warnOfUnit warns of the effects of muster-server.service that the check does not report.

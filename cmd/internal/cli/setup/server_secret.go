@@ -31,7 +31,7 @@ func (r *serverRun) findSecret() (name string, wanted []setting) {
 			return usual, nil
 		}
 	}
-	if isInsecure, _ := input.Bool(r.config.values()["insecure"]); isInsecure { // The check reports a wrong value.
+	if isInsecure, _ := input.Bool(r.config.values["insecure"]); isInsecure { // The check reports a wrong value.
 		return "", nil
 	}
 	return defaultSecret, []setting{{"secret-file", defaultSecret}}

@@ -1,9 +1,6 @@
 package setup
 
-import (
-	"fmt"
-	"strings"
-)
+import "fmt"
 
 // A setting is a key of a configuration file. An empty value means that the key is absent.
 type setting struct{ key, value string }
@@ -61,19 +58,4 @@ func (r *run) reportDryRun(file string, wanted []setting) {
 		r.did("In %s, would set %v.", file, c)
 	}
 	r.did("Would start %s.", r.unit)
-}
-
-// lineBreakOf returns the line break for a new line of a text.
-func lineBreakOf(text string) string {
-	if strings.Contains(text, "\r\n") {
-		return "\r\n"
-	}
-	return "\n"
-}
-
-func withFinalLineBreak(text string) string {
-	if text == "" || strings.HasSuffix(text, "\n") {
-		return text
-	}
-	return text + lineBreakOf(text)
 }

@@ -39,7 +39,6 @@ type installation struct {
 	t       *testing.T
 	stdin   string
 	running []string
-	systemd string // the output of systemctl --version
 	failing string // a word of the commands that fail
 	checked string // the configuration that the last check has read
 }
@@ -76,8 +75,6 @@ func (i *installation) mock(_ context.Context, as *account, command ...string) (
 		i.running = append(i.running, unit)
 	case command[1] == "stop":
 		require.NotContains(i.t, i.running, unit)
-	case command[1] == "--version":
-		return i.systemd, nil
 	case command[1] != "is-active":
 		require.Fail(i.t, "unexpected command", command)
 	case !slices.Contains(i.running, unit):
@@ -141,7 +138,7 @@ func (i *installation) refuses(line, reason string) error {
 func (i *installation) settings() map[string]string {
 	config, err := parseYAMLFile(i.read(serverConfig))
 	require.NoError(i.t, err)
-	return config.values()
+	return config.values
 }
 
 func TestServer_ConfiguresChecksAndStarts(t *testing.T) {
@@ -310,13 +307,12 @@ func TestServer_NeedsNoForceForSettingsThatHaveNeverRun(t *testing.T) {
 	i.refuses("server -- --lease 3m", "--force")
 }
 
-func TestSetup_ReadsCommentsAsTheInstalledSystemdDoes(t *testing.T) {
+func TestSetup_RefusesACommentThatSomeVersionsOfSystemdContinue(t *testing.T) {
 	i := install(t)
 	i.write(defaultSecret, tlsconf.NewSecret().Text())
-	i.write(serverVariables, "# a comment \\\nMUSTER_LEASE=1m\n")
 	const line = "server --peers " + threePeers + " -- --lease 2m"
-	i.systemd = "systemd 252 (252.38-1~deb12u1)"
-	require.NotContains(t, i.must(line), "MUSTER_LEASE")
-	i.systemd = "systemd 255 (255.4-1ubuntu8)"
+	i.write(serverVariables, "\n# a comment \\\nMUSTER_LEASE=1m\n")
+	i.refuses(line, "server.env: line 2 is a comment that ends with a backslash")
+	i.write(serverVariables, "#A=a \\\n#  b \\\n\nMUSTER_LEASE=1m\n")
 	require.Contains(t, i.must(line), "remove MUSTER_LEASE")
 }

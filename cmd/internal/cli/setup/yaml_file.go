@@ -2,9 +2,7 @@ package setup
 
 import (
 	"errors"
-	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,168 +11,100 @@ import (
 	"muster/cmd/internal/parse"
 )
 
-// A yamlFile is a configuration of the server. It is edited by lines, since the YAML library would
-// drop blank lines and move comments. The server's own reader finds the entries, and confirms
-// each edit.
+// A yamlFile is a configuration of the server. The YAML library rewrites it, which keeps the
+// comments and the order of the keys, but not the indentation or the blank lines.
 type yamlFile struct {
-	lines   []string // with their line breaks
-	entries []yamlEntry
-}
-
-type yamlEntry struct {
-	setting
-	line    int  // the index of the key's line
-	isValid bool // has a value or a list of values; otherwise the server's check reports it
+	text string
+	// values is what the server's own reader finds. The server's check reports an invalid value.
+	values map[string]string
 }
 
 func parseYAMLFile(text string) (yamlFile, error) {
 	nodes, err := parse.YAMLMappingOf(text)
-	if err != nil {
-		return yamlFile{}, err
-	}
-	const breaks = `\r\n\x{85}\x{2028}\x{2029}` // all that the YAML library counts
-	f := yamlFile{lines: regexp.MustCompile(`[^`+breaks+`]*(?:\r\n|[`+breaks+`])`).FindAllString(withFinalLineBreak(text), -1)}
+	f := yamlFile{text: text, values: map[string]string{}}
 	for pair := range slices.Chunk(nodes, 2) {
-		value, isValid := parse.FlagText(pair[1])
-		f.entries = append(f.entries, yamlEntry{setting{parse.OptionName(pair[0].Value), value}, pair[0].Line - 1, isValid})
+		f.values[parse.OptionName(pair[0].Value)], _ = parse.FlagText(pair[1])
 	}
-	return f, nil
+	return f, err
 }
 
-func (f yamlFile) text() string { return strings.Join(f.lines, "") }
-
-func (f yamlFile) values() map[string]string {
-	values := map[string]string{}
-	for _, e := range f.entries {
-		values[e.key] = e.value
-	}
-	return values
-}
-
-// with returns the file with another value of one key. It keeps all comments.
-func (f yamlFile) with(s setting) (yamlFile, error) {
-	wanted := f.values()
-	wanted[s.key] = s.value
-	if s.value == "" {
-		delete(wanted, s.key)
-	}
-	edited, err := parseYAMLFile(f.edit(s))
-	if err == nil && maps.Equal(edited.values(), wanted) {
-		return edited, nil
-	}
-	// The entries share lines or braces, as in {node: n1, peers: n1=10.0.0.1}.
-	f, err = f.withOneEntryPerLine()
+// with returns the text of the file after some changes.
+func (f yamlFile) with(changes []change) (string, error) {
+	document, err := f.document()
 	if err != nil {
-		return f, err
+		return "", err
 	}
-	edited, err = parseYAMLFile(f.edit(s))
-	if err != nil || !maps.Equal(edited.values(), wanted) {
-		return f, errors.New("its layout is too unusual; edit it by hand")
-	}
-	return edited, nil
-}
-
-// edit replaces the lines of a key, or adds a line after the last entry.
-func (f yamlFile) edit(s setting) string {
-	first, end, indentation := len(f.lines), len(f.lines), ""
-	if len(f.entries) > 0 {
-		indentation = indentationOf(f.lines[f.entries[0].line])
-		first = f.endOf(len(f.entries) - 1)
-		end = first
-	}
-	i := slices.IndexFunc(f.entries, func(e yamlEntry) bool { return e.key == s.key })
-	if i >= 0 {
-		first, end = f.entries[i].line, f.endOf(i)
-	}
-	entry := ""
-	if s.value != "" {
-		entry = indentation + s.asYAML()
-	}
-	var edited []string
-	if first == end && entry != "" {
-		edited = append(edited, entry+lineBreakOf(f.text()))
-	}
-	for line := first; line < end; line++ {
-		edited = append(edited, f.withContent(line, entry))
-		entry = ""
-	}
-	return strings.Join(slices.Concat(f.lines[:first], edited, f.lines[end:]), "")
-}
-
-// endOf returns the line after entry i and the comments below it.
-func (f yamlFile) endOf(i int) int {
-	if i+1 < len(f.entries) {
-		return f.entries[i+1].line
-	}
-	first := f.entries[i].line
-	if n := slices.IndexFunc(f.lines[first:], regexp.MustCompile(`^(---|\.\.\.)\s`).MatchString); n > 0 {
-		return first + n // the end of the document
-	}
-	return len(f.lines)
-}
-
-func (f yamlFile) withOneEntryPerLine() (yamlFile, error) {
-	entries := map[int][]string{}
-	for _, e := range f.entries {
-		if !e.isValid {
-			return f, fmt.Errorf("line %d: %s: give a value, or a list of values", e.line+1, e.key)
+	wanted := maps.Clone(f.values)
+	for _, c := range changes {
+		setEntry(document, c.setting)
+		wanted[c.key] = c.value
+		if c.value == "" {
+			delete(wanted, c.key)
 		}
-		entries[e.line] = append(entries[e.line], e.asYAML())
 	}
 	var text strings.Builder
-	lineBreak := lineBreakOf(f.text())
-	for line := range f.lines {
-		text.WriteString(f.withContent(line, strings.Join(entries[line], lineBreak)))
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+	if err := errors.Join(encoder.Encode(document), encoder.Close()); err != nil {
+		return "", err
 	}
-	return parseYAMLFile(text.String())
+	// The library does not write every value back as it was: it can add a line to one after ">".
+	edited, err := parseYAMLFile(text.String())
+	if err != nil || !maps.Equal(edited.values, wanted) {
+		return "", errors.New("its layout is too unusual; edit it by hand")
+	}
+	return edited.text, nil
 }
 
-// withContent returns a line with other content before its comment. If nothing remains of a line
-// that had content, the result is empty.
-func (f yamlFile) withContent(line int, content string) string {
-	old := strings.TrimRight(f.lines[line], lineBreaks)
-	lineBreak := f.lines[line][len(old):]
-	if lineBreak == "" { // It is one of Unicode's.
-		lineBreak = "\n"
+// document returns the file as a mapping without braces, so that a line can be appended to it.
+func (f yamlFile) document() (*yaml.Node, error) {
+	text := strings.ReplaceAll(f.text, "\r\n", "\n") // The library takes CR LF in a comment for two lines.
+	document := &yaml.Node{}
+	if err := yaml.Unmarshal([]byte(text), document); err != nil {
+		return nil, err
 	}
-	comment := old[f.startOfComment(line, old):]
-	switch {
-	case content != "" && strings.HasPrefix(comment, "#"):
-		return content + " " + comment + lineBreak
-	case content != "":
-		return content + comment + lineBreak
-	case comment == old || strings.TrimSpace(old) == "":
-		return f.lines[line]
-	case comment != "":
-		return indentationOf(old) + strings.TrimSpace(comment) + lineBreak
+	if document.IsZero() { // The file has only comments, which the library drops.
+		document = &yaml.Node{Kind: yaml.DocumentNode, HeadComment: strings.TrimSpace(text), Content: []*yaml.Node{{}}}
 	}
-	return ""
+	root := document.Content[0]
+	document.FootComment = joinComments(root.LineComment, root.FootComment, document.FootComment)
+	*root = yaml.Node{Kind: yaml.MappingNode, HeadComment: root.HeadComment, Content: root.Content}
+	return document, nil
 }
 
-// startOfComment returns the offset of the blanks before the comment of a line, or the line's end.
-func (f yamlFile) startOfComment(line int, text string) int {
-	isInAValue := slices.ContainsFunc(f.entries, func(e yamlEntry) bool { return strings.Contains(e.value, "#") })
-	for at := find(text, 0, "#"); at < len(text); at = find(text, at+1, "#") {
-		if !isInAValue || f.meansTheSameWith(line, text[:at]+"\n") {
-			return len(strings.TrimRight(text[:at], blanks))
+// setEntry adds, replaces or removes one entry of a document. The comments of the entry stay.
+func setEntry(document *yaml.Node, s setting) {
+	root := document.Content[0]
+	value := &yaml.Node{}
+	value.SetString(s.value)
+	for i := 0; i < len(root.Content); i += 2 {
+		key, old := root.Content[i], root.Content[i+1]
+		switch {
+		case parse.OptionName(key.Value) != s.key:
+			continue
+		case s.value == "":
+			document.FootComment = joinComments(document.FootComment, commentsOf(key, old))
+			root.Content = slices.Delete(root.Content, i, i+2)
+		default:
+			key.FootComment = joinComments(old.HeadComment, commentsOf(old.Content...), old.FootComment, key.FootComment)
+			value.LineComment = old.LineComment
+			root.Content[i+1] = value
 		}
+		return
 	}
-	return len(text)
+	if s.value != "" {
+		root.Content = append(root.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: s.key}, value)
+	}
 }
 
-func (f yamlFile) meansTheSameWith(line int, text string) bool {
-	whole, _ := parseYAMLFile(f.text()) // Unlike f, it has a final line break, which can be part of a value.
-	other, err := parseYAMLFile(strings.Join(slices.Concat(f.lines[:line], []string{text}, f.lines[line+1:]), ""))
-	return err == nil && maps.Equal(other.values(), whole.values())
+// commentsOf returns all comments in and around some nodes.
+func commentsOf(nodes ...*yaml.Node) (comments string) {
+	for _, node := range nodes {
+		comments = joinComments(comments, node.HeadComment, node.LineComment, commentsOf(node.Content...), node.FootComment)
+	}
+	return comments
 }
 
-func indentationOf(line string) string { return line[:skip(line, 0, " \u00a0")] }
-
-// asYAML returns the entry on one line.
-func (s setting) asYAML() string {
-	value, _ := yaml.Marshal(s.value) // strings always marshal
-	if strings.Count(string(value), "\n") > 1 {
-		value, _ = yaml.Marshal(&yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: s.value})
-	}
-	return s.key + ": " + strings.TrimSuffix(string(value), "\n")
+func joinComments(comments ...string) string {
+	return strings.Join(slices.DeleteFunc(comments, func(comment string) bool { return comment == "" }), "\n")
 }

@@ -102,10 +102,12 @@ func TestSetupHost_KeepsWhatTheAdministratorWrote(t *testing.T) {
 	for _, ignored := range []string{"export HOST_FLAGS=--no-exec\n", "\uFEFFHOST_FLAGS=--no-exec\n"} {
 		m.write("host.env", ignored)
 		require.Contains(t, m.run("muster setup host -- --no-exec"), "systemd ignores the variable")
-		require.Equal(t, ignored+"HOST_FLAGS=\"--no-exec\"\n", m.read("host.env"))
+		require.Equal(t, ignored+"\nHOST_FLAGS=\"--no-exec\"\n", m.read("host.env"))
 	}
 	m.write("host.env", "\xff\xfeA\x00=\x00\n\x00")
 	m.refuses("save it as UTF-8", "muster setup host")
+	m.write("host.env", "#HOST_FLAGS=--slots 1 \\\nHOST_FLAGS=--no-exec\n")
+	m.refuses("host.env: line 1 is a comment that ends with a backslash", "muster setup host -- --slots 2")
 }
 
 func TestSetupHost_AFailedStartCanBeCorrected(t *testing.T) {
@@ -129,15 +131,15 @@ func TestSetupServer_EditsAnyFileThatTheServerAccepts(t *testing.T) {
 	for _, c := range [][2]string{
 		{
 			secret + "peers:\n  - n1=127.0.0.1:1 # rack 1\n#  - n2=127.0.0.1:2\n\n  - n3=127.0.0.1:3\nnode: n1\nsave_keep: 48 # two days\n",
-			secret + peers + "\n  # rack 1\n#  - n2=127.0.0.1:2\n\nnode: n1\nsave-keep: \"5\" # two days\n",
+			secret + peers + "\n# rack 1\n#  - n2=127.0.0.1:2\n\nnode: n1\nsave_keep: \"5\" # two days\n",
 		},
 		{
 			"---\r\n  Secret_File: ~/mine\r\n  'peers': [n1=127.0.0.1:1]\r\n  node: n1\r\n...\r\n",
-			"---\r\n  Secret_File: ~/mine\r\n  " + peers + "\r\n  node: n1\r\n  save-keep: \"5\"\r\n...\r\n",
+			"Secret_File: ~/mine\n'peers': n1=127.0.0.1:7390\nnode: n1\nsave-keep: \"5\"\n",
 		},
 		{
 			"# as JSON\n" + `{"secret-file": "mine", "node": "n1", "peers": ["n1=127.0.0.1:1"]}`,
-			"# as JSON\n" + secret + "node: n1\n" + peers + "\nsave-keep: \"5\"\n",
+			"# as JSON\n\"secret-file\": \"mine\"\n\"node\": \"n1\"\n\"peers\": n1=127.0.0.1:7390\nsave-keep: \"5\"\n",
 		},
 	} {
 		m.write("server.yaml", c[0])
@@ -151,7 +153,7 @@ func TestSetupServer_FindsItsFilesAsTheServiceDoes(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	m := newInstalledMachine(t)
-	const config, setUp = "node: n1\npeers: [ n1 = 127.0.0.1 ]\nretention: 7d\n", "muster setup server --peers n1=127.0.0.1 -- --retention "
+	const config, setUp = "node: n1\npeers: [n1 = 127.0.0.1]\nretention: 7d\n", "muster setup server --peers n1=127.0.0.1 -- --retention "
 	m.write("server.yaml", config)
 	m.run("muster secret new | muster setup server - --peers n1=127.0.0.1")
 	require.Equal(t, config+"secret-file: /var/lib/muster/secret\n", m.read("server.yaml"), "or the server would create another secret")

@@ -191,7 +191,7 @@ func TestSetup_AFailedStartCanBeCorrected(t *testing.T) {
 func TestSetup_ReadsTheFlagsThatTheAgentGets(t *testing.T) {
 	m := installed(t)
 	const file = "; mine\r\nHOST_FLAGS=--slots 1\n HOST_FLAGS = \"--check 'echo \\\"\\$A\\\" \\'' \n\" '--slots' \\ \\\n 3 \r\n" +
-		"# Old versions continue a comment. \\\nHOST_FLAGS=--slots 4\n"
+		"# Old versions continue a comment. \\\n#HOST_FLAGS=--slots 4\n"
 	m.run("cp -p /etc/muster/host.env /run; printf %s " + quote(file) + " >/etc/muster/host.env")
 	t.Cleanup(func() { m.run("mv /run/host.env /etc/muster") })
 	require.Contains(t, m.run(`systemd-run --quiet --pipe --wait -p EnvironmentFile=/etc/muster/host.env muster setup host -- '$HOST_FLAGS'`),
