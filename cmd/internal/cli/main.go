@@ -29,7 +29,6 @@ func Main(build string) int {
 	if code, isInit := daemon.AsFirstProcess(); isInit {
 		return code
 	}
-	daemon.AdoptTimeZone()
 	expandDirectoryVariables()
 	ctx, stop := daemon.UntilSignal()
 	defer stop()

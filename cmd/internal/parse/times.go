@@ -138,6 +138,9 @@ func ReadTime(text string) (clean, warning string, err error) {
 	if _, offset := t.Local().Zone(); err == nil && !zoned && offset != 0 {
 		warning = "is read as UTC; for your own zone, add " + t.Local().Format("-07:00")
 	}
+	if zoneWarning := ZoneWarning(); err == nil && !zoned && zoneWarning != "" {
+		warning = "is read as UTC: " + zoneWarning
+	}
 	return t.UTC().Format(time.RFC3339Nano), warning, err
 }
 

@@ -63,6 +63,7 @@ func newCommand(c *base.Globals, cmd *cobra.Command, s syntax, run func(*call) e
 		case k.given.Has("version"):
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "slurm %s (Muster %s)\n", slurm.Version, c.Version)
 		default:
+			k.noteZone()
 			err = run(k)
 		}
 		return k.exit(err)

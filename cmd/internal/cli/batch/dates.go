@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"muster/cmd/internal/parse"
 )
 
 // Slurm writes dates in local time, in the form that SLURM_TIME_FORMAT chooses:
@@ -45,6 +47,14 @@ func (k *call) noteTimeFormat() {
 	if !isWord && !isTimePattern(format) {
 		k.notef("%s=%.80q has no effect: use standard, relative, or a strftime format of at most %d bytes",
 			timeFormatVariable, format, maxTimeFormat)
+	}
+}
+
+// noteZone says so if TZ is not understood. Most calls of srun have no date, and would fill a job's log.
+func (k *call) noteZone() {
+	warning := parse.ZoneWarning()
+	if warning != "" && (k.cmd.Name() != "srun" || k.given.Has("begin") || k.given.Has("test-only")) {
+		k.notef("warning: %s", warning)
 	}
 }
 

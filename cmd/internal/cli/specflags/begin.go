@@ -26,8 +26,9 @@ func ParseBegin(text string, now time.Time) (time.Time, error) {
 // endYear is the year in which the calendar of a cluster ends.
 const endYear = 2255
 
-// readBegin is the parse.Reader of --begin. Its clean form is that of RFC 3339. It warns of the two
-// mistakes that would go unnoticed: a past time, and a date whose month Slurm's order puts first.
+// readBegin is the parse.Reader of --begin. Its clean form is that of RFC 3339. It warns of the
+// mistakes that would go unnoticed: a local time while TZ is not understood, a past time, and a date
+// whose month Slurm's order puts first.
 func readBegin(text string) (clean, warning string, err error) {
 	now := time.Now()
 	begin, err := ParseBegin(text, now)
@@ -37,7 +38,11 @@ func readBegin(text string) (clean, warning string, err error) {
 	shown := begin.Local().Format("2006-01-02 15:04 MST")
 	_, usualErr := parse.FutureTime(text, now)
 	startsWithDigit := strings.IndexAny(strings.TrimSpace(text), "0123456789") == 0
+	inOtherZone, _ := ParseBegin(text, now.In(time.FixedZone("", 3600)))
+	zoneWarning := parse.ZoneWarning()
 	switch {
+	case zoneWarning != "" && !inOtherZone.Equal(begin):
+		warning = "is read as " + shown + ": " + zoneWarning
 	case begin.Before(now.Add(-time.Minute)):
 		warning = "is in the past (" + shown + "), so the job may start at once"
 	case usualErr != nil && startsWithDigit:
