@@ -23,7 +23,6 @@ func TestReadScript_NotesWhatItDoesNotRead(t *testing.T) {
 		"#MUSTER --preemptible #MUSTER --private":         stray,
 		"true\n#SBATCH -N2":                               "j:3: this line has no effect as #SBATCH",
 		"#SBATCH --container-image=a.org#b":               `j:2: the # after "--container-image=a.org" starts a comment`,
-		"#MUSTER --env A=\xe9":                            `j:2: the line is not UTF-8, and is read as Latin-1: "--env A=é"`,
 		"cat <<E\n#!/bin/sh\nE\n#MUSTER --private":        "j:5: this line has no effect",
 
 		"#MUSTER --private # caf\xe9\n#SBATCH -J é":   "",

@@ -82,6 +82,8 @@ func checkScript(name, text string) error {
 		return errorAt(name, "the script is empty")
 	case strings.HasPrefix(text, "\xff\xfe"), strings.HasPrefix(text, "\xfe\xff"):
 		return errorAt(lineOf(0), "the script is in UTF-16: save it as UTF-8")
+	case !strings.HasPrefix(text, "#!") && strings.Contains(firstLine, "\x00"):
+		return errorAt(lineOf(0), "this is not a batch script: it is binary, or UTF-16 without a byte order mark; submit a text in UTF-8")
 	case !strings.HasPrefix(text, "#!"):
 		return errorAt(lineOf(0), "this is not a batch script: begin it with #! and an interpreter, such as #!/bin/bash")
 	case strings.Contains(text, "\x00"):
@@ -123,16 +125,11 @@ func (s *Script) readLine(origin, line string) error {
 	return errorAt(origin, "invalid directive %.80q: put a value with spaces in plain quotes, and a comment after #", others[0])
 }
 
-// readWords returns the words of a directive in UTF-8, which is all that a spec can store.
+// readWords returns the words of a directive.
 func (s *Script) readWords(origin, line string) ([]string, error) {
-	words, isCut, err := splitDirective(fromLatin1(line))
+	words, isCut, err := splitDirective(line)
 	if err != nil {
 		return nil, err
-	}
-	undecoded, _, _ := splitDirective(line)
-	if !slices.Equal(words, undecoded) { // the encoding of a comment does not matter
-		s.notef("%s: the line is not UTF-8, and is read as Latin-1: %.200q; save the script as UTF-8",
-			origin, strings.Join(words, " "))
 	}
 	if isCut {
 		s.notef("%s: the # after %.80q starts a comment: put the value in quotes if the # is part of it",
@@ -145,34 +142,20 @@ func (s *Script) notef(format string, args ...any) {
 	s.Notes = append(s.Notes, "warning: "+fmt.Sprintf(format, args...))
 }
 
-// fromLatin1 converts the bytes of a text that are not UTF-8. Those that Latin-1 has no printable
-// character for become question marks.
-func fromLatin1(text string) string {
-	const firstPrintable = 0xa0
-	var converted strings.Builder
-	for text != "" {
-		r, size := utf8.DecodeRuneInString(text)
-		isInvalid := r == utf8.RuneError && size == 1
-		switch {
-		case isInvalid && text[0] >= firstPrintable:
-			r = rune(text[0])
-		case isInvalid:
-			r = '?'
-		}
-		converted.WriteRune(r)
-		text = text[size:]
-	}
-	return converted.String()
-}
-
 // splitDirective splits a line into words. As under Slurm, a final backslash is dropped. isCut
 // means that a comment begins within the last word, as in registry#image.
+//
+// The words must be UTF-8, which is all that a spec can store. Comments, like the commands of the
+// script, may have any encoding.
 func splitDirective(line string) (words []string, isCut bool, _ error) {
 	var word strings.Builder
 	var quote rune
 	inWord, isEscaped := false, false
-	for _, r := range strings.TrimRight(line, "\\\n") + " " { // the added space ends the last word
+	line = strings.TrimRight(line, "\\\n") + " " // the added space ends the last word
+	for i, r := range line {
 		switch {
+		case r == utf8.RuneError && !strings.HasPrefix(line[i:], "\uFFFD"):
+			return nil, false, fmt.Errorf("the byte %#x after %.80q is not UTF-8: save the script as UTF-8", line[i], line[:i])
 		case isEscaped:
 			word.WriteRune(r)
 			isEscaped = false

@@ -115,12 +115,15 @@ func TestVariables_SetOptions(t *testing.T) {
 var scripts = map[string]string{
 	"#!/bin/sh\n\n  # text\n#SBATCH -J 'a # b' -N2 # -N3\n#SBATCH\t--comment=x\\ y\"z\"\nset -e\n#SBATCH --bad": `job-name=a # b nodes=2 comment=x yz`,
 	"#!/bin/sh\n##SBATCH -N2\n# SBATCH -N2\n #SBATCH -N2\n#SBATCH -o $HOME/%j#c\n":                              "output=$HOME/%j",
+	"#!/bin/sh\n# caf\xe9\n#SBATCH -J \uFFFD # caf\xe9\necho \xe9":                                              "job-name=\uFFFD",
 	"#!/bin/sh\n#SLURM -N2":                          "nodes=2",
 	"\ufeff#!/bin/sh\n#SBATCH\u00a0--nodes\u00a02\n": "nodes=2",
 
 	"":                                   "j: the script is empty",
 	"echo\n":                             "j:1: this is not a batch script",
 	"\xff\xfe#\x00!\x00":                 "j:1: the script is in UTF-16",
+	"#\x00!\x00":                         "j:1: this is not a batch script: it is binary, or UTF-16",
+	"#!/bin/sh\n#MUSTER --env A=\xe9":    `j:2: the byte 0xe9 after " --env A=" is not UTF-8`,
 	"#!/bin/sh\n#SBATCH -N2\r\n":         "j:2: the script has DOS line breaks",
 	"#!/bin/sh\r#SBATCH -N2\r":           "j:1: the lines of the script end with CR",
 	"#!/bin/sh\n\n\x00":                  "j:3: the script has a NUL byte",
