@@ -91,7 +91,7 @@ func (ig *ignores) read(dir, name string) ([]patterns, error) {
 	if info, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ELOOP) || err == nil && !info.Mode().IsRegular() {
 		return nil, nil
 	}
-	text, err := smallfile.Read(file)
+	text, err := smallfile.ReadLenient(file)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ var (
 
 // hasCredential reports whether the content of a small file has a credential of Muster.
 func hasCredential(content []byte) bool {
-	text := smallfile.Text(string(content))
+	text := strings.ReplaceAll(string(content), "\x00", "") // A credential is ASCII, so this also finds one in UTF-16.
 	likely := slices.ContainsFunc(credentialPrefixes, func(prefix string) bool { return strings.Contains(text, prefix) })
 	return likely && credential().MatchString(text) // the expression alone is slow
 }

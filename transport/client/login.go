@@ -18,9 +18,13 @@ type Login struct {
 	Servers []string
 }
 
-// ParseLogin parses TOKEN or TOKEN@SERVER,SERVER, in UTF-8 or UTF-16.
+// ParseLogin parses TOKEN or TOKEN@SERVER,SERVER, in UTF-8, or in UTF-16 with its byte order mark.
 func ParseLogin(text string) (Login, error) {
-	text, servers, _ := strings.Cut(strings.TrimSpace(smallfile.Text(text)), "@")
+	text, err := smallfile.Text(text)
+	if err != nil {
+		return Login{}, err
+	}
+	text, servers, _ := strings.Cut(strings.TrimSpace(text), "@")
 	token, err := tlsconf.ParseToken(text)
 	return Login{token, splitServers(servers)}, err
 }

@@ -47,13 +47,15 @@ func TestToken_AsPeopleSaveIt(t *testing.T) {
 	text, path := "\r\n"+token.Text()+"@a:1\r\n\r\n", filepath.Join(t.TempDir(), "token")
 	for _, content := range []string{text, "\uFEFF" + text, "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"} {
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
-		for _, cfg := range []Config{{TokenFile: path}, {Token: strings.ReplaceAll(content, "\x00", "")}} {
+		for _, cfg := range []Config{{TokenFile: path}, {Token: content}} {
 			i, err := cfg.identity()
 			require.NoError(t, err)
 			require.Equal(t, Login{token, []string{"a:1"}}, Login{i.token, i.servers})
 		}
 	}
-	_, err := Config{TokenFile: "/dev/zero"}.identity()
+	_, err := Config{Token: "\xff\xfe" + text}.identity() // after $(cat FILE)
+	require.ErrorContains(t, err, "is not valid UTF-16")
+	_, err = Config{TokenFile: "/dev/zero"}.identity()
 	require.ErrorIs(t, err, smallfile.ErrTooLarge)
 	_, err = Config{TokenFile: path + ".missing"}.identity()
 	require.ErrorContains(t, err, "token.missing: no such file")

@@ -33,7 +33,7 @@ type dockerConfig struct {
 }
 
 func readDockerConfig(path string) (config dockerConfig) {
-	text, _ := smallfile.Read(path)
+	text, _ := smallfile.ReadLenient(path)
 	_ = json.Unmarshal([]byte(text), &config)
 	return config
 }
@@ -111,9 +111,10 @@ func readEnrootFile(path string) (text string, mayRun bool) {
 		return "", false
 	}
 	content, _ := smallfile.ReadAll(file, path)
+	text, _ = smallfile.LenientText(content)
 	const othersWrite = 0o002
 	isProtected := isOfUserOrRoot(info) && info.Mode()&othersWrite == 0
-	return smallfile.Text(content), isProtected && filepath.IsAbs(path)
+	return text, isProtected && filepath.IsAbs(path)
 }
 
 // expandPassword lets the shell expand a password that begins with $, as enroot's evalnetrc does.

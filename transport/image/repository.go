@@ -101,7 +101,7 @@ func authorities(host string) *x509.CertPool {
 	}
 	var added []byte
 	for _, file := range files {
-		if text, err := smallfile.Read(file); err == nil {
+		if text, err := smallfile.ReadLenient(file); err == nil {
 			added = fmt.Appendf(added, "%s\n", text)
 		}
 	}

@@ -1,8 +1,10 @@
 // Package smallfile reads text that should be small: tokens, secrets, certificates and options.
 //
-// A wrong path may lead to a huge file or to /dev/zero, so every read has a bound. Editors and
-// shells on Windows add a byte order mark or write UTF-16, so Text undoes both. Pipes work, as in
-// --secret-file <(command), but only once: see IsPipe.
+// A wrong path may lead to a huge file or to /dev/zero, so every read has a bound. Pipes work, as
+// in --secret-file <(command), but only once: see IsPipe.
 //
-// It imports only the standard library, so that the Go SDK and the commands can share it.
+// A text is in UTF-8, unless it begins with the byte order mark of UTF-16, as shells on Windows
+// write it. No other encoding is guessed: see Text.
+//
+// It imports no other package of Muster, so that the Go SDK and the commands can share it.
 package smallfile

@@ -2,14 +2,14 @@ package smallfile
 
 import (
 	"bufio"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"strings"
-	"unicode/utf16"
+
+	"golang.org/x/text/transform"
 )
 
 // MaxBytes bounds a file. A system's bundle of authorities has about a quarter of that.
@@ -19,21 +19,30 @@ const MaxBytes = 1 << 20
 var ErrTooLarge = fmt.Errorf("the file has more than %d bytes; check that it is the right file", MaxBytes)
 
 // Read returns the Text of a file. Errors are of type *fs.PathError.
-func Read(path string) (string, error) {
+func Read(path string) (string, error) { return read(path, Text) }
+
+// ReadLenient returns the LenientText of a file. Errors are of type *fs.PathError.
+func ReadLenient(path string) (string, error) { return read(path, LenientText) }
+
+func read(path string, decode func(string) (string, error)) (string, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return "", err
 	}
 	defer file.Close()
 	content, err := ReadAll(file, path)
-	return Text(content), err
+	if err != nil {
+		return "", err
+	}
+	text, err := decode(content)
+	return text, readError(path, err)
 }
 
 // ReadAll returns the bytes of an input as they are. name is for errors.
 func ReadAll(in io.Reader, name string) (string, error) {
 	content, err := io.ReadAll(io.LimitReader(in, MaxBytes+1))
 	if len(content) > MaxBytes {
-		err = tooLarge(name)
+		err = readError(name, ErrTooLarge)
 	}
 	if err != nil {
 		return "", err
@@ -44,52 +53,30 @@ func ReadAll(in io.Reader, name string) (string, error) {
 // FirstLine returns the first line of an input's Text that is not blank, without the space around
 // it. It does not wait for the end of the input, which may be a terminal. name is for errors.
 func FirstLine(in io.Reader, name string) (string, error) {
+	limited := &io.LimitedReader{R: in, N: MaxBytes + 1}
 	var content strings.Builder
-	for lines := bufio.NewReader(io.LimitReader(in, MaxBytes+1)); ; {
+	for lines := bufio.NewReader(transform.NewReader(limited, decoder())); ; {
 		line, err := lines.ReadString('\n')
 		content.WriteString(line)
 		switch {
-		case content.Len() > MaxBytes:
-			return "", tooLarge(name)
+		case limited.N == 0:
+			return "", readError(name, ErrTooLarge)
 		case err != nil && !errors.Is(err, io.EOF):
 			return "", err
-		case err != nil || strings.Trim(line, blank) != "":
-			return strings.TrimSpace(Text(content.String())), nil
+		case err != nil || strings.TrimSpace(line) != "":
+			// The decoder has replaced invalid UTF-16 by U+FFFD, which Text would accept.
+			text, err := Text(strings.ReplaceAll(content.String(), "\uFFFD", "\x80"))
+			return strings.TrimSpace(text), readError(name, err)
 		}
 	}
 }
 
-// blank has the bytes of a line with only white space and byte order marks, in UTF-8 or UTF-16.
-// strings.Trim takes \uFFFD for the bytes of a mark in UTF-16, which are no UTF-8.
-const blank = " \t\r\n\x00" + mark + "\uFFFD"
-
-func tooLarge(name string) error { return &fs.PathError{Op: "read", Path: name, Err: ErrTooLarge} }
-
-// The byte order mark in UTF-8, and in the two orders of UTF-16.
-const mark, markLittle, markBig = "\uFEFF", "\xff\xfe", "\xfe\xff"
-
-// Text returns the content of a file or a variable in UTF-8, without byte order marks. It
-// recognises UTF-16 by a NUL in its first character, which must be ASCII. A shell's $(cat FILE)
-// drops those NULs and leaves the mark.
-func Text(content string) string {
-	content = strings.TrimPrefix(strings.TrimPrefix(content, markLittle), markBig)
-	if len(content) >= 2 && (content[0] == 0) != (content[1] == 0) {
-		content = fromUTF16([]byte(content))
+// readError adds the name of the input to an error that is not nil.
+func readError(name string, err error) error {
+	if err == nil {
+		return nil
 	}
-	// Files that were joined have a mark at the start of each part.
-	return strings.ReplaceAll(content, mark, "")
-}
-
-func fromUTF16(content []byte) string {
-	var order binary.ByteOrder = binary.LittleEndian
-	if content[0] == 0 {
-		order = binary.BigEndian
-	}
-	units := make([]uint16, len(content)/2)
-	for i := range units {
-		units[i] = order.Uint16(content[2*i:])
-	}
-	return string(utf16.Decode(units))
+	return &fs.PathError{Op: "read", Path: name, Err: err}
 }
 
 // IsPipe reports whether a path leads to a pipe or a terminal. A second read of those finds

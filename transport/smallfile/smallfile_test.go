@@ -26,11 +26,8 @@ func inUTF16(order binary.AppendByteOrder, text string) string {
 
 // encodings returns the ways in which editors and shells save a text.
 func encodings(text string) []string {
-	return []string{
-		text, mark + text, inUTF16(binary.LittleEndian, text), inUTF16(binary.BigEndian, text),
-		inUTF16(binary.LittleEndian, mark+text), inUTF16(binary.BigEndian, mark+text),
-		markLittle + text, // after $(cat FILE)
-	}
+	const mark = "\uFEFF"
+	return []string{text, mark + text, inUTF16(binary.LittleEndian, mark+text), inUTF16(binary.BigEndian, mark+text)}
 }
 
 func TestRead_AllEncodings(t *testing.T) {
@@ -47,7 +44,43 @@ func TestRead_AllEncodings(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "token@bücher:1", line, "%q", content)
 	}
-	require.Equal(t, "a\nb\n", Text(mark+"a\n"+mark+"b\n"))
+	joined, err := Text("\uFEFFa\n\uFEFFb\n")
+	require.NoError(t, err)
+	require.Equal(t, "a\nb\n", joined)
+}
+
+func TestRead_NamesAnyOtherEncoding(t *testing.T) {
+	const noMark, damaged = "UTF-16 without a byte order mark", "is not valid UTF-16"
+	wide := inUTF16(binary.LittleEndian, "\uFEFFhunter2")
+	path := filepath.Join(t.TempDir(), "file")
+	for content, want := range map[string]string{
+		"\nhunter2\xe9":     "line 2 is not UTF-8",
+		"\uFEFFhunter2\xe9": "line 1 is not UTF-8",
+		inUTF16(binary.LittleEndian, "\nhunter2\n"): noMark,
+		inUTF16(binary.BigEndian, "hunter2\n"):      noMark,
+		"\xff\xfe\x00\x00h\x00\x00\x00":             "UTF-32",
+		wide + "x":                                  damaged,
+		wide + "\x00\xd8x\x00":                      damaged, // half of a surrogate pair
+	} {
+		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
+		_, err := Read(path)
+		require.ErrorContains(t, err, want, "%q", content)
+		require.ErrorContains(t, err, path)
+		require.NotContains(t, err.Error(), "hunter2")
+
+		_, err = FirstLine(strings.NewReader(content), "input")
+		require.ErrorIs(t, err, ErrEncoding, "%q", content)
+	}
+	_, err := Text("\xff\xfehunter22") // after $(cat FILE)
+	require.ErrorContains(t, err, damaged)
+}
+
+func TestLenientText_KeepsOtherBytes(t *testing.T) {
+	text, err := LenientText("\uFEFFcaf\xe9\n")
+	require.NoError(t, err)
+	require.Equal(t, "caf\xe9\n", text)
+	_, err = LenientText("a\x00\n\x00")
+	require.ErrorIs(t, err, ErrEncoding)
 }
 
 func TestRead_IsBounded(t *testing.T) {
@@ -82,16 +115,18 @@ func TestRead_Pipe(t *testing.T) {
 	require.False(t, IsPipe("doc.go"))
 }
 
-// FuzzText: no input panics, and a text that begins in ASCII is the same in each encoding.
+// FuzzText: no input panics, and a text with some ASCII is the same in each encoding.
 func FuzzText(f *testing.F) {
 	f.Add("token\r\n")
 	f.Add("\xff\xfe\x00\xd8\n")
 	f.Fuzz(func(t *testing.T, input string) {
-		Text(input)
+		_, _ = Text(input)
 		_, _ = FirstLine(strings.NewReader(input), "input")
-		text := "mt" + strings.ReplaceAll(strings.ToValidUTF8(input, "?"), mark, "")
+		text := "mt" + strings.NewReplacer("\uFEFF", "", "\uFFFD", "", "\x00", "").Replace(strings.ToValidUTF8(input, "?"))
 		for _, content := range encodings(text) {
-			require.Equal(t, text, Text(content))
+			got, err := Text(content)
+			require.NoError(t, err)
+			require.Equal(t, text, got)
 		}
 	})
 }

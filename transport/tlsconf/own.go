@@ -79,10 +79,10 @@ func reloadPair(earlier *tls.Certificate, certFile, keyFile string) (*tls.Certif
 		return earlier, nil
 	}
 	var pair tls.Certificate
-	cert, err := smallfile.Read(certFile)
+	cert, err := smallfile.ReadLenient(certFile)
 	key := cert
 	if err == nil && keyFile != certFile {
-		key, err = smallfile.Read(keyFile)
+		key, err = smallfile.ReadLenient(keyFile)
 	}
 	if err == nil {
 		pair, err = tls.X509KeyPair([]byte(cert), []byte(key))
@@ -95,7 +95,7 @@ func reloadPair(earlier *tls.Certificate, certFile, keyFile string) (*tls.Certif
 
 // loadAuthorities reads a file that has only certificates of authorities.
 func loadAuthorities(path string) (pool *x509.CertPool, first *x509.Certificate, err error) {
-	text, err := smallfile.Read(path)
+	text, err := smallfile.ReadLenient(path)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -67,11 +67,15 @@ type Secret struct {
 // NewSecret draws a secret.
 func NewSecret() *Secret { return derive(random()) }
 
-// ParseSecrets parses secrets that white space separates, in UTF-8 or UTF-16. Errors do not repeat
-// the text.
+// ParseSecrets parses secrets that white space separates, in UTF-8, or in UTF-16 with its byte order
+// mark. Errors do not repeat the text.
 func ParseSecrets(text string) ([]*Secret, error) {
+	text, err := smallfile.Text(text)
+	if err != nil {
+		return nil, err
+	}
 	var secrets []*Secret
-	for word := range strings.FieldsSeq(smallfile.Text(text)) {
+	for word := range strings.FieldsSeq(text) {
 		b, err := digits.DecodeString(strings.TrimPrefix(word, secretPrefix))
 		if err != nil || len(b) < seedBytes || secretText(b[:seedBytes]) != word {
 			return nil, fmt.Errorf("secret %d is damaged; copy it again, or make one with 'muster secret new'", len(secrets)+1)

@@ -244,7 +244,7 @@ var badJobFiles = map[string]string{
 	"name: a\ncommand: echo a: b":                             ":2: mapping values are not allowed",
 	"name: a\ncommand: *b\nprocs: 1":                          ":2: unknown anchor 'b'",
 	"name: a\ncommand: !env B":                                `:2: YAML reads "!env" as a tag`,
-	"name: a\ncommand: caf\xe9":                               ":2: the text is not UTF-8",
+	"name: a\ncommand: caf\xe9":                               ": line 2 is not UTF-8",
 	"name: a\ncommand: a\x01\nprocs: 1":                       ":2: control characters",
 	"command: a\n---\ncommand: b":                             ":2: more text follows the first document",
 	"```yaml\ncommand: a\n```":                                ":1: this is a Markdown code fence",

@@ -6,7 +6,6 @@ import (
 	"sort"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -22,11 +21,11 @@ var (
 
 // decodeDocument returns the root node of a text with one document, or nil if the text is empty.
 func decodeDocument(file, text string) (*yaml.Node, error) {
-	text = withPlainSpaces(lineEnds.Replace(text))
-	lines := strings.SplitAfter(text, "\n")
-	if i := slices.IndexFunc(lines, func(line string) bool { return !utf8.ValidString(line) }); i >= 0 {
-		return nil, Place{file, i + 1}.Errorf("the text is not UTF-8; save the file in that encoding")
+	if line := lineOfNoBreakSpace(text); line > 0 {
+		return nil, Place{file, line}.Errorf("%w", errNoBreakSpace)
 	}
+	text = lineEnds.Replace(text)
+	lines := strings.SplitAfter(text, "\n")
 	if json.Valid([]byte(text)) {
 		text = jsonAsYAML(text)
 	}

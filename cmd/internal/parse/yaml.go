@@ -22,7 +22,10 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 
 // YAMLMappingOf is YAMLMapping for a text. The nodes have the line numbers of that text.
 func YAMLMappingOf(text string) ([]*yaml.Node, error) {
-	root, single, err := decodeYAML(withPlainSpaces(text))
+	if line := lineOfNoBreakSpace(text); line > 0 {
+		return nil, fmt.Errorf("line %d: %w", line, errNoBreakSpace)
+	}
+	root, single, err := decodeYAML(text)
 	switch {
 	case err != nil:
 		return nil, withLine(err, text)
@@ -68,12 +71,21 @@ func withLine(err error, text string) error {
 
 func hasLine(err error) bool { return strings.HasPrefix(err.Error(), "yaml: line ") }
 
-// lineStart matches the indentation of a line, and its key or dash with the spaces that follow.
-var lineStart = lazily(`(?m)^[ \x{a0}]*(?:(?:[\w-]+:|-)[ \x{a0}]+)?`)
+// Text from a web page has no-break spaces. YAML reads them as letters, so one in the indentation,
+// or after a key or a dash, would silently change the structure.
+var (
+	noBreakSpaceInSyntax = lazily(`(?m)^ *(?:- +)*(?:(?:[\w.-]+:|-) *)?\x{a0}`)
+	errNoBreakSpace      = errors.New("YAML does not read the no-break space U+00A0 as a space; replace it with a plain space")
+)
 
-// withPlainSpaces replaces the no-break spaces that text from a web page has outside its values.
-func withPlainSpaces(text string) string {
-	return lineStart().ReplaceAllStringFunc(text, strings.NewReplacer("\u00a0", " ").Replace)
+// lineOfNoBreakSpace returns the number of the first line with such a space, or 0.
+func lineOfNoBreakSpace(text string) int {
+	text = lineEnds.Replace(text)
+	found := noBreakSpaceInSyntax().FindStringIndex(text)
+	if found == nil {
+		return 0
+	}
+	return 1 + strings.Count(text[:found[0]], "\n")
 }
 
 // hasEnded reports whether only empty documents follow, as after a final "---".

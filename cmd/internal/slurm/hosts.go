@@ -22,6 +22,9 @@ var hostList = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(
 
 // ExpandHosts returns the hosts of a list as Slurm writes it, such as "v[01-03,7],login".
 func ExpandHosts(list string) ([]string, error) {
+	if !utf8.ValidString(list) {
+		return nil, errors.New("a name is not UTF-8: write the list in that encoding")
+	}
 	if !hostList().MatchString(list) {
 		return nil, fmt.Errorf("host list %.200q: write it as Slurm does, such as node[1-4,7],login", list)
 	}
@@ -97,7 +100,7 @@ func readHosts(list string) ([]string, error) {
 
 // readHostFile reads a list of hosts in which, as under Slurm, # begins a comment.
 func readHostFile(path string) ([]string, error) {
-	text, err := smallfile.Read(path)
+	text, err := smallfile.ReadLenient(path)
 	if err != nil {
 		return nil, err
 	}
@@ -106,9 +109,6 @@ func readHostFile(path string) ([]string, error) {
 
 // distinctHosts returns the sorted hosts of a list, which may be empty or have white space.
 func distinctHosts(list string) ([]string, error) {
-	if !utf8.ValidString(list) {
-		return nil, errors.New("a name is not UTF-8: write the list in that encoding")
-	}
 	entries := input.Entries(list)
 	if len(entries) == 0 {
 		return nil, nil

@@ -247,7 +247,8 @@ var rules = []rule{
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
 	{packages: []string{"transport/loginsocket"}, may: []string{"transport/input", "std"}},
 	{packages: []string{"transport/version"}, may: []string{protobuf, "strconv"}},
-	{packages: []string{"transport/environ", "transport/input", "transport/smallfile"}, may: []string{"std"}},
+	{packages: []string{"transport/environ", "transport/input"}, may: []string{"std"}},
+	{packages: []string{"transport/smallfile"}, may: []string{"golang.org/x/text/encoding/unicode", "golang.org/x/text/transform", "std"}},
 	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "transport/input", "transport/smallfile", "std"}},
 }
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import PurePath
 from typing import IO, NamedTuple
 
-from . import _input, api
+from . import api
 from ._errors import UploadError
 from ._ignore import MUSTER_IGNORE, Ignores
 
@@ -169,7 +169,7 @@ class Listing:
                 wanted = min(entry.size - offset, _PIECE)
                 if len(piece := file.read(wanted)) < wanted:
                     raise _changed(entry.name)
-                if entry.size <= _PIECE and CREDENTIAL.search(_input.decode(piece)):
+                if entry.size <= _PIECE and _has_credential(piece):
                     return self._note(f"{entry.name!r} is not uploaded: it contains a Muster secret or token")
                 yield framing, piece
                 framing = b""
@@ -177,6 +177,11 @@ class Listing:
             if (after.st_size, after.st_mtime_ns) != (entry.size, before.st_mtime_ns):
                 raise _changed(entry.name)
         yield bytes(-entry.size % tarfile.BLOCKSIZE), b""
+
+
+def _has_credential(content: bytes) -> bool:
+    """A credential is ASCII, so without the NULs this also finds one in UTF-16."""
+    return bool(CREDENTIAL.search(content.replace(b"\0", b"").decode("ascii", "replace")))
 
 
 def _open_plain(path: str, flags: int) -> int:

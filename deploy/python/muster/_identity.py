@@ -184,7 +184,7 @@ class Identity:
                 token = ""  # every program has a pass, so the file is its own choice
             self.is_of_rank = token.startswith(_PASS) and bool(_LOGIN.match(token))
         if token:
-            token = _input.decode(os.fsencode(token)).lstrip() or token
+            token = _input.decode(os.fsencode(token), "the token (MUSTER_TOKEN)").lstrip() or token
         if self._insecure and not file and not _LOGIN.match(token):
             # Earlier releases ignored the other words for true, so a login must still reach a secured cluster.
             is_word = not insecure and os.environ.get("MUSTER_INSECURE") != "1"
@@ -252,7 +252,7 @@ class Identity:
     def _pem(self, path: str) -> bytes:
         """Read a file for each connection, since it may have been renewed."""
         with self._lock:
-            pem = self._piped.get(path) or _input.read(path).encode()
+            pem = self._piped.get(path) or _input.read(path, lenient=True).encode(errors="surrogateescape")
             if _input.is_pipe(path):
                 self._piped[path] = pem
             return pem

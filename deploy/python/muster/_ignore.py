@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from . import _input
-from ._errors import UploadError
+from ._errors import ConfigError, UploadError
 
 MUSTER_IGNORE = ".musterignore"
 _MAX_BYTES = 1 << 20
@@ -89,8 +89,11 @@ def _read(directory: str, name: str) -> tuple[_Pattern, ...]:
         raise UploadError(f"cannot read {path!r}: {error.strerror}; make it readable") from None
     if len(content) > _MAX_BYTES:
         raise UploadError(f"cannot read {path!r}: it has more than {_MAX_BYTES} bytes; shorten it")
-    is_utf16 = b"\0" in content[:4]
-    text = _input.decode(content) if is_utf16 else os.fsdecode(content).replace("\ufeff", "")
+    try:
+        text = _input.decode(content, repr(path), lenient=True)
+    except ConfigError as error:
+        raise UploadError(str(error)) from None
+    text = os.fsdecode(text.encode(errors="surrogateescape"))  # git compares bytes, whatever the locale is
     # In a file with LF, another CR may belong to a name, as in the "Icon\r" of macOS.
     lines = re.split("\r?\n" if "\n" in text else "\r", text)
     return tuple(filter(None, (_parse(line, path) for line in lines if not line.startswith("#"))))

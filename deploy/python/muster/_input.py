@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import os
 import re
@@ -18,6 +19,7 @@ StrPath: TypeAlias = "str | os.PathLike[str]"
 Duration: TypeAlias = "float | timedelta"
 
 _MAX_BYTES = 1 << 20  # of a file that should be small
+_NOT_UTF16 = "the text has the byte order mark of UTF-16, but is not valid UTF-16"
 _PORT = 7380
 _MAX_EXPANDED = 1024  # addresses from ranges
 _ITEM = re.compile(r"(?:\[[\d,-]*\]|[^\s,;])+")
@@ -79,20 +81,29 @@ def _address(server: str) -> str:
     return server if ":" in server.rpartition("]")[2] else f"{server}:{_PORT}"
 
 
-def decode(content: bytes) -> str:
-    """Return text in UTF-8 or UTF-16 without its byte order marks. Its first character must be ASCII.
+def decode(content: bytes, source: StrPath, *, lenient: bool = False) -> str:
+    """Return a text in UTF-8, or in UTF-16 with its byte order mark, without any marks.
 
-    A shell's $(cat FILE) drops the NULs of UTF-16, and leaves the mark.
+    With lenient, bytes that are not UTF-8 become surrogates, as in paths. Errors show nothing of the text, which may be a secret.
     """
-    content = content.removeprefix(b"\xff\xfe").removeprefix(b"\xfe\xff")
-    encoding = "utf-8"
-    if len(content) >= 2 and (content[0] == 0) != (content[1] == 0):
-        encoding, content = "utf-16-le" if content[0] else "utf-16-be", content[: len(content) // 2 * 2]
-    return content.decode(encoding, errors="replace").replace("\ufeff", "")
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    decoded = problem = ""
+    try:
+        decoded = content.decode("utf-16") if is_utf16 else content.decode("utf-8", "surrogateescape" if lenient else "strict")
+    except UnicodeDecodeError as error:  # it holds the content, so it must not become the context of our error
+        line = content.count(b"\n", 0, error.start) + 1
+        problem = _NOT_UTF16 if is_utf16 else f"line {line} is not UTF-8"
+    if "\0" in decoded:
+        problem = "the text has a NUL byte, so it is binary, UTF-32, or UTF-16 without a byte order mark"
+    elif is_utf16 and decoded and b"\0" not in content:  # a shell's $(cat FILE) drops the NUL of each ASCII character
+        problem = _NOT_UTF16
+    if problem:
+        raise ConfigError(f"cannot read {source}: {problem}; save the file as UTF-8")
+    return decoded.replace("\ufeff", "")  # files that were joined have a mark at the start of each part
 
 
-def read(path: StrPath) -> str:
-    """Return the text of a file that should be small."""
+def read(path: StrPath, *, lenient: bool = False) -> str:
+    """Return the text of a file that should be small. See decode."""
     try:
         with open(path, "rb") as file:
             content = file.read(_MAX_BYTES + 1)
@@ -100,7 +111,7 @@ def read(path: StrPath) -> str:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from None
     if len(content) > _MAX_BYTES:
         raise ConfigError(f"cannot read {path}: the file has more than {_MAX_BYTES} bytes; check that it is the right one")
-    return decode(content)
+    return decode(content, path, lenient=lenient)
 
 
 def is_pipe(path: StrPath) -> bool:

@@ -41,9 +41,20 @@ class Input(unittest.TestCase):
 
     def test_token_as_people_save_it(self) -> None:
         saved, file = token("saved", "reader"), Path("saved.token")
-        for encoding in "utf-8-sig", "utf-16", "utf-16-be":
-            file.write_text(f"\r\n{saved}\r\n\r\n", encoding)
+        for encoding in "utf-8", "utf-16-le", "utf-16-be":
+            file.write_text(f"\ufeff\r\n{saved}\r\n\r\n", encoding)
             self.assertEqual(SERVERS.split(","), muster.Client(token_file=file).servers)
+        for content, cause in {
+            saved.encode("utf-16-be"): "UTF-16 without a byte order mark",
+            saved.encode("utf-32"): "UTF-32",
+            saved.encode("utf-16")[:-1]: "not valid UTF-16",
+            b"\xff\xfe" + saved[:80].encode(): "not valid UTF-16",
+            f"\n{saved}\xa0".encode("latin-1"): "line 2 is not UTF-8",
+        }.items():
+            file.write_bytes(content)
+            with self.assertRaisesRegex(muster.ConfigError, f"saved.token: .*{cause}") as caught:
+                muster.Client(token_file=file)
+            self.assertNotIn(saved[10:20], f"{caught.exception} {caught.exception.__context__!r}")
         with mock.patch.dict(os.environ, MUSTER_TOKEN=f"\ufeff{saved}\r\n"):
             self.assertEqual(SERVERS.split(","), muster.Client().servers)
         reader, writer = os.pipe()

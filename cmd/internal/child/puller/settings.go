@@ -61,7 +61,7 @@ func readText(name string) string {
 	if info, err := os.Lstat(resolved); err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
-	text, _ := smallfile.Read(resolved)
+	text, _ := smallfile.ReadLenient(resolved)
 	return text
 }
 

@@ -22,6 +22,9 @@ func readInvitation(ctx context.Context, arg string, stdin io.Reader) (client.Lo
 		return invitation, parse.Usagef("other users can read the arguments of a process: " +
 			"pass a multi-use invitation in a file, or on stdin with -")
 	}
+	if errors.Is(err, smallfile.ErrEncoding) && credentialPart().MatchString(arg) {
+		return invitation, parse.Usagef("cannot use the invitation: %w, or pass its name", err)
+	}
 	if err != nil { // The argument is no invitation, so it names a file or is "-".
 		invitation, err = awaitInvitation(ctx, arg, stdin)
 		if err != nil {

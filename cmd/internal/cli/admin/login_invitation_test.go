@@ -25,7 +25,7 @@ func TestInvitation_AsPeopleSaveIt(t *testing.T) {
 	text := "\r\n" + want.Text() + "\r\n\r\n"
 	for _, content := range []string{text, "\uFEFF" + text, "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"} {
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
-		for _, arg := range []string{path, "-", strings.ReplaceAll(content, "\x00", "")} {
+		for _, arg := range []string{path, "-", content} {
 			got, err := readInvitation(t.Context(), arg, strings.NewReader(content))
 			require.NoError(t, err)
 			require.Equal(t, want, got)
@@ -47,6 +47,9 @@ func TestInvitation_ErrorsNameTheFileAndShowNoCredential(t *testing.T) {
 	require.ErrorIs(t, read("/dev/zero"), smallfile.ErrTooLarge)
 
 	text := newInvitation().Text()
+	afterCat := read("\xff\xfe" + text)
+	require.ErrorContains(t, afterCat, "is not valid UTF-16")
+	require.NotContains(t, afterCat.Error(), text[30:38])
 	for _, damaged := range []string{text[:70], text[5:], "./" + text, `"` + text + `"`, text[:40] + " " + text[40:], strings.ToUpper(text)} {
 		err := read(damaged)
 		require.ErrorContains(t, err, "neither a whole invitation nor a file")

@@ -131,7 +131,11 @@ func (k *call) showHostList(lists []string, sorts bool) error {
 		if err != nil || len(content) == maxHostFile {
 			return cmp.Or(err, fmt.Errorf("%s is too large for a list of hosts", list))
 		}
-		list = commentInHostFile.ReplaceAllString(smallfile.Text(string(content)), "")
+		text, err := smallfile.LenientText(string(content))
+		if err != nil {
+			return fmt.Errorf("cannot read %s: %w", list, err)
+		}
+		list = commentInHostFile.ReplaceAllString(text, "")
 	}
 	hosts, err := expandHostLists(list)
 	if err != nil || hosts == nil {

@@ -43,7 +43,9 @@ func readJobFile(path string, stdin io.Reader) (*jobFile, error) {
 	case "-":
 		name = "standard input"
 		text, err = smallfile.ReadAll(stdin, name)
-		text = smallfile.Text(text)
+		if err == nil {
+			text, err = smallfile.Text(text)
+		}
 	default:
 		text, err = smallfile.Read(path)
 	}

@@ -79,7 +79,7 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 func (f *hostFlags) usersClient(c *base.Globals, hasRanks bool) (*client.Client, error) {
 	cfg := c.Access
 	recordFile := filepath.Join(f.stateDir, "secret-path") // It names the secret with which the ranks were started.
-	if path, _ := smallfile.Read(recordFile); hasRanks {
+	if path, _ := smallfile.ReadLenient(recordFile); hasRanks {
 		cfg.SecretFile = cmp.Or(cfg.SecretFile, path)
 	}
 	muster, err := c.NewClient(cfg)

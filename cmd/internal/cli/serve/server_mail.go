@@ -80,7 +80,7 @@ func readAuthorities(path string) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := smallfile.Read(path)
+	text, err := smallfile.ReadLenient(path)
 	if err != nil {
 		return nil, fmt.Errorf("--mail-ca: %w", err)
 	}

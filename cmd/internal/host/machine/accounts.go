@@ -181,7 +181,7 @@ func lookUpAccount(ctx context.Context, name string) (*User, error) {
 	if u == nil {
 		return nil, err
 	}
-	defs, _ := smallfile.Read("/etc/login.defs")
+	defs, _ := smallfile.ReadLenient("/etc/login.defs")
 	isDynamic, outage := isDynamicUser(ctx, u)
 	if outage != nil {
 		return nil, outage

@@ -14,7 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
@@ -119,10 +118,11 @@ func (d *Dir) readOrCreateKey() (string, error) {
 	if errors.Is(err, smallfile.ErrTooLarge) {
 		return "", fmt.Errorf("state directory: %w", err)
 	}
-	key := strings.TrimSpace(smallfile.Text(string(text)))
-	if !utf8.ValidString(key) { // no join could send it
+	key, err := smallfile.Text(string(text))
+	if err != nil { // no join could send it
 		return "", fmt.Errorf("cannot read the agent's key: %s is damaged; delete it, and the agent joins as a new one", path)
 	}
+	key = strings.TrimSpace(key)
 	if key != "" {
 		return key, nil
 	}
