@@ -67,8 +67,8 @@ type Secret struct {
 // NewSecret draws a secret.
 func NewSecret() *Secret { return derive(random()) }
 
-// ParseSecrets parses secrets that white space separates, in UTF-8, or in UTF-16 with its byte order
-// mark. Errors do not repeat the text.
+// ParseSecrets parses secrets that white space separates, in UTF-8, or in UTF-16 with its byte
+// order mark. Errors do not repeat the text.
 func ParseSecrets(text string) ([]*Secret, error) {
 	text, err := smallfile.Text(text)
 	if err != nil {

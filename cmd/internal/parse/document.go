@@ -59,7 +59,8 @@ type Value struct {
 	Items     []Value
 }
 
-// Document parses YAML or JSON in UTF-8, and resolves its aliases and merge keys. file is for errors.
+// Document parses YAML or JSON in UTF-8, and resolves its aliases and merge keys. file is for
+// errors.
 func Document(file, text string) (Value, error) {
 	root, err := decodeDocument(file, text)
 	if err != nil || root == nil {

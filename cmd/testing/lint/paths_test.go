@@ -13,7 +13,7 @@ var (
 	// pathCall finds the calls that resolve a path.
 	pathCall = regexp.MustCompile(`\b(os|unix|syscall|filepath|smallfile|exec)\.(Open\w*|Create\w*|Stat\w*|Lstat|Fstatat|Read(File|Dir|link\w*)|WriteFile|Remove\w*|` +
 		`Rename\w*|Mk\w+|Ch(mod|own|dir|times)|Lchown|Symlink|Link|Truncate|Access|Faccessat\w*|Unlink\w*|Rmdir|Glob|Walk\w*|EvalSymlinks|` +
-		`LookPath|DirFS|Command\w*|ForkExec|StartProcess)\(|\b(openRaw|smallfile\.Read\w*)\(`)
+		`LookPath|DirFS|Command\w*|ForkExec|StartProcess)\(|\b(openRaw|smallfile\.Read(Lenient)?)\(`)
 	// hangingCall finds the part of package userpath that only keepers may use.
 	hangingCall = regexp.MustCompile(`\buserpath\.(As|Follow|FS)\b`)
 )

@@ -50,7 +50,8 @@ func (k *call) noteTimeFormat() {
 	}
 }
 
-// noteZone says so if TZ is not understood. Most calls of srun have no date, and would fill a job's log.
+// noteZone says so if TZ is not understood. Most calls of srun have no date, and their notes would
+// fill a job's log.
 func (k *call) noteZone() {
 	warning := parse.ZoneWarning()
 	if warning != "" && (k.cmd.Name() != "srun" || k.given.Has("begin") || k.given.Has("test-only")) {

@@ -27,8 +27,8 @@ func ParseBegin(text string, now time.Time) (time.Time, error) {
 const endYear = 2255
 
 // readBegin is the parse.Reader of --begin. Its clean form is that of RFC 3339. It warns of the
-// mistakes that would go unnoticed: a local time while TZ is not understood, a past time, and a date
-// whose month Slurm's order puts first.
+// mistakes that would go unnoticed: a local time while TZ is not understood, a past time, and a
+// date whose month Slurm's order puts first.
 func readBegin(text string) (clean, warning string, err error) {
 	now := time.Now()
 	begin, err := ParseBegin(text, now)
