@@ -54,7 +54,7 @@ func (k *call) noteTimeFormat() {
 // fill a job's log.
 func (k *call) noteZone() {
 	warning := parse.ZoneWarning()
-	if warning != "" && (k.cmd.Name() != "srun" || k.given.Has("begin") || k.given.Has("test-only")) {
+	if warning != "" && (k.cmd.Name() != "srun" || k.given.Has("test-only")) {
 		k.notef("warning: %s", warning)
 	}
 }

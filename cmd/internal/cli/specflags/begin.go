@@ -13,22 +13,36 @@ import (
 // ParseBegin reads the earliest start of a job. Slurm's forms come first, so 10:30:00 is a time of
 // day and not a duration. As under Slurm, a time without a zone is in the zone of now.
 func ParseBegin(text string, now time.Time) (time.Time, error) {
-	begin, err := slurm.ParseMoment(text, now, slurm.NextOccurrence)
+	begin, err := beginIn(text, now)
 	if err != nil {
-		begin, err = parse.FutureTime(text, now)
+		return time.Time{}, err
 	}
-	if err == nil && begin.Year() >= endYear {
+	if begin.Year() >= endYear {
 		return time.Time{}, fmt.Errorf("that is too far ahead; give a time before the year %d", endYear)
 	}
-	return begin, err
+	if problem := parse.ZoneWarning(); problem != "" { // The job would start hours early or late.
+		inOtherZone, _ := beginIn(text, now.In(time.FixedZone("", 3600)))
+		if !inOtherZone.Equal(begin) {
+			return time.Time{}, fmt.Errorf("cannot read a local time: %s", problem)
+		}
+	}
+	return begin, nil
+}
+
+// beginIn reads a begin time in the zone of now.
+func beginIn(text string, now time.Time) (time.Time, error) {
+	begin, err := slurm.ParseMoment(text, now, slurm.NextOccurrence)
+	if err != nil {
+		return parse.FutureTime(text, now)
+	}
+	return begin, nil
 }
 
 // endYear is the year in which the calendar of a cluster ends.
 const endYear = 2255
 
-// readBegin is the parse.Reader of --begin. Its clean form is that of RFC 3339. It warns of the
-// mistakes that would go unnoticed: a local time while TZ is not understood, a past time, and a
-// date whose month Slurm's order puts first.
+// readBegin is the parse.Reader of --begin. Its clean form is that of RFC 3339. It warns of the two
+// mistakes that would go unnoticed: a past time, and a date whose month Slurm's order puts first.
 func readBegin(text string) (clean, warning string, err error) {
 	now := time.Now()
 	begin, err := ParseBegin(text, now)
@@ -38,11 +52,7 @@ func readBegin(text string) (clean, warning string, err error) {
 	shown := begin.Local().Format("2006-01-02 15:04 MST")
 	_, usualErr := parse.FutureTime(text, now)
 	startsWithDigit := strings.IndexAny(strings.TrimSpace(text), "0123456789") == 0
-	inOtherZone, _ := ParseBegin(text, now.In(time.FixedZone("", 3600)))
-	zoneWarning := parse.ZoneWarning()
 	switch {
-	case zoneWarning != "" && !inOtherZone.Equal(begin):
-		warning = "is read as " + shown + ": " + zoneWarning
 	case begin.Before(now.Add(-time.Minute)):
 		warning = "is in the past (" + shown + "), so the job may start at once"
 	case usualErr != nil && startsWithDigit:

@@ -2,7 +2,6 @@ package process
 
 import (
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -31,10 +30,10 @@ func TestTimeZone_IsTheNameOfAZone(t *testing.T) {
 
 	const warning = `TZ="JST-9" is not understood`
 	const submit = "TZ=JST-9 muster submit --dry-run 2>&1 --begin "
-	require.Contains(t, u.sh(submit+"2200-01-01T18:00 -- true"), "is read as 2200-01-01 18:00 UTC: "+warning)
+	require.Regexp(t, "(?s)cannot read a local time: "+warning+".*exit 2$", u.sh(submit+"2200-01-01T18:00 -- true; echo exit $?"))
 	require.NotContains(t, u.sh(submit+"2200-01-01T18:00+09:00 -- true"), warning)
 	require.NotContains(t, u.sh(submit+"2h -- true"), warning)
-	require.Equal(t, 1, strings.Count(u.sh("TZ=JST-9 sbatch --begin 2200-01-01T18:00 --wrap true 2>&1"), warning))
+	require.Regexp(t, "(?s)cannot read a local time: "+warning+".*exit 1$", u.sh("TZ=JST-9 sbatch --begin 18:00 --wrap true 2>&1; echo exit $?"))
 
 	// A job inherits the variable, and its steps run as usual.
 	u.sh("TZ=JST-9 sbatch --wait -o zone.out --wrap 'srun printenv TZ'")
