@@ -73,10 +73,9 @@
 //   - A complete pause of a process. In the simulation, the timers of a paused process keep
 //     running.
 //   - Jumps in a host's wall clock, and disk faults that affect the files of programs and keepers.
-//   - Older binaries. The current code runs the older rules, and the checks tolerate the bugs that
-//     later rules versions fix.
-//   - Older rules with the special workloads, such as greedy and gpus. Only the usual workload
-//     starts with older rules.
+//   - Older binaries. The current code runs the previous version of the rules.
+//   - The previous rules with the special workloads, such as greedy and gpus. Only the usual
+//     workload starts with those rules.
 //   - Large pools, many failures of the same rank, and anything that takes hours.
 //
 // The torture test applies the same checks to real processes. It restores no backups, compares the

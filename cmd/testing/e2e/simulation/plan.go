@@ -84,13 +84,13 @@ func (f fault) String() string {
 
 // newPlan enables a random subset of the kinds. With all of them at once, some would hide others: a
 // cluster without a leader sends no orders.
-func newPlan(seed uint64, rules uint32) plan {
+func newPlan(seed uint64) plan {
 	r := rand.New(rand.NewPCG(seed, faultStream))
 	var enabled []string
 	for _, i := range r.Perm(len(kinds))[:2+r.IntN(7)] {
 		enabled = append(enabled, kinds[i].name)
 	}
-	p := plan{Seed: seed, Variant: usualPlan, Rules: rules}
+	p := plan{Seed: seed, Variant: usualPlan, Rules: firstRulesOf(seed)}
 	draw := func(kind string) fault {
 		return fault{Kind: kind, At: between(r, time.Second, faultTime-5*time.Second), For: drawLength(r), Pick: r.Uint64()}
 	}
@@ -101,7 +101,7 @@ func newPlan(seed uint64, rules uint32) plan {
 		}
 		p.Faults = append(p.Faults, f)
 	}
-	if rules < fsm.MachineVersion {
+	if p.Rules < fsm.MachineVersion {
 		p.Faults = append(p.Faults, draw(upgrade.name))
 	}
 	slices.SortStableFunc(p.Faults, func(a, b fault) int { return cmp.Compare(a.At, b.At) })

@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -17,14 +16,12 @@ import (
 
 	"muster/cmd/testing/e2e/workload"
 	"muster/cmd/testing/replay"
-	"muster/fsm"
 )
 
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
 	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or usual, greedy, gpus, pulls, holds or batch")
-	rulesFlag = flag.Uint("rules", 0, "start with this version of the rules, in place of the one that each seed draws")
 	twice     = flag.Uint64("twice", 0, "run one in this many seeds twice, and compare the timelines")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
@@ -48,11 +45,10 @@ func TestSeeds(t *testing.T) {
 	require.NoError(t, err)
 	kept, err := parseFaults(*only)
 	require.NoError(t, err)
-	require.LessOrEqual(t, *rulesFlag, uint(fsm.MachineVersion), "give -rules a version that exists")
 	require.Positive(t, *workers, "give at least one worker")
 	fmt.Printf("seeds %d to %d\n", first, first+count-1)
 	sum := runSeeds(first, count, kept)
-	require.Positive(t, sum.seeds, "none of these seeds has a plan for -having %q and -rules %d", *having, *rulesFlag)
+	require.Positive(t, sum.seeds, "none of these seeds has a plan for -having %q", *having)
 	if *expected != "" {
 		caught := sum.catcher()
 		require.NotNil(t, caught, "no seed fails one of the checks %s", *expected)
@@ -67,7 +63,7 @@ func TestSeeds(t *testing.T) {
 		}
 		t.Errorf("%v: %v\n%s%s", f.plan, f.violation, lastLines(f.timeline), f.howToRepeat())
 	}
-	if *guarded || (sum.usualPlans >= manySeeds && *rulesFlag == 0) {
+	if *guarded || sum.usualPlans >= manySeeds {
 		for _, situation := range sum.missed() {
 			t.Errorf("none of %d seeds has reached the situation %q", sum.seeds, situation)
 		}
@@ -104,7 +100,7 @@ func runSeed(seed uint64, kept []int, runsTwice bool, sum *summary) {
 	if runsTwice {
 		run = runTwice
 	}
-	plans := plansOf(seed, *having, uint32(*rulesFlag))
+	plans := plansOf(seed, *having)
 	for _, p := range plans {
 		if kept != nil {
 			p = p.keeping(kept)
@@ -116,13 +112,11 @@ func runSeed(seed uint64, kept []int, runsTwice bool, sum *summary) {
 	}
 }
 
-// plansOf takes the values of -having and -rules. Without the first, only some seeds get the
-// special variants. Those variants need the newest rules.
-func plansOf(seed uint64, having string, rules uint32) (plans []plan) {
-	mayBeNewest := rules == 0 || rules == fsm.MachineVersion
+// plansOf takes the value of -having. Without it, only some seeds get the special variants.
+func plansOf(seed uint64, having string) (plans []plan) {
 	offer := func(p plan, isItsTurn bool) {
 		isWanted := variant(having) == p.Variant || (having == "" && isItsTurn)
-		if isWanted && mayBeNewest {
+		if isWanted {
 			plans = append(plans, p)
 		}
 	}
@@ -132,7 +126,7 @@ func plansOf(seed uint64, having string, rules uint32) (plans []plan) {
 	offer(newBatchPlan(seed), seed%4 == 0)
 	offer(newAllocationPlan(seed), seed%8 == 7)
 	offer(newHoldPlan(seed), seed%8 == 3)
-	usual := newPlan(seed, cmp.Or(rules, firstRulesOf(seed)))
+	usual := newPlan(seed)
 	hasFault := slices.ContainsFunc(usual.Faults, func(f fault) bool { return strings.Contains(f.Kind, having) })
 	if hasFault || variant(having) == usualPlan {
 		plans = append(plans, usual)

@@ -78,9 +78,6 @@ func (s *server) config(p *process) node.Config {
 	}
 	cfg.Settings.Timeouts.LeaseNs, cfg.Settings.OrphanNs = int64(lease), int64(setup.orphanAfter)
 	cfg.Rules = s.rules.Load()
-	if cfg.Rules < fsm.LeaderSchedules {
-		cfg.Settings.UnrequestedDevices, cfg.Settings.MinRunNs, cfg.Settings.PreemptWaitNs = "", 0, 0 // it lacks these
-	}
 	if s.joins || s.cluster.wasReplaced.Load() {
 		cfg.Join = s.cluster.addresses()
 		return cfg

@@ -47,9 +47,6 @@ func (p plan) command(flags string) string {
 	if len(numbers) < len(p.Faults) {
 		flags = fmt.Sprintf("-faults %s %s", cmp.Or(strings.Join(numbers, ","), "none"), flags)
 	}
-	if p.Rules != 0 {
-		flags = fmt.Sprintf("-rules %d %s", p.Rules, flags)
-	}
 	return fmt.Sprintf("repeat it with: make sim SEEDS=%d-%[1]d SIM='-having %s %s'", p.Seed, p.Variant, flags)
 }
 
@@ -156,8 +153,8 @@ func TestShrink_IsMinimal(t *testing.T) {
 // The flags of a printed command must select the very plan that has failed.
 func TestPlansOf_SelectsOneVariant(t *testing.T) {
 	for seed := range uint64(12) {
-		for _, p := range plansOf(seed, "", 0) {
-			require.Equal(t, []plan{p}, plansOf(seed, string(p.Variant), p.Rules))
+		for _, p := range plansOf(seed, "") {
+			require.Equal(t, []plan{p}, plansOf(seed, string(p.Variant)))
 		}
 	}
 }

@@ -41,7 +41,7 @@ var required = slices.Concat([]workload.Situation{
 	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim, streamResumed,
 	pullHung, pullCanceled, pullOrphaned, requestOvertaken, suffixDeleted, directoryReused, startedWarm, nodeStopped,
 	callerOutlasted, callerLost,
-}, rulesSituations(), workload.Situations)
+}, rulesSituations, workload.Situations)
 
 // Common situations, which only faults look for.
 const (

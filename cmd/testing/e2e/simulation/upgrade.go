@@ -11,23 +11,18 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A usual plan may start with older rules. One of its faults is then the upgrade to the newest
-// ones. A version is only opened after a release, so each version below the newest is a released
-// one.
+// A usual plan may start with the previous version of the rules. One of its faults is then the
+// upgrade to the newest version. A version is only opened after a release, so the previous one is a
+// released one. workload/rules.go says how users and checks deal with the gates between the two.
 
-// previousRules is the version from which most users upgrade.
 const previousRules = fsm.MachineVersion - 1
 
-// firstRulesOf returns the version with which the usual plan of a seed starts. Even seeds get the
-// newest. Odd seeds take turns, so that a few of them cover all older versions, and the previous
-// one has three turns. If the newest is 7, the seeds 1, 3, 5 and so on get 1, 2, 3, 4, 5, 6, 6, 6,
-// 1.
+// firstRulesOf returns the version with which the usual plan of a seed starts.
 func firstRulesOf(seed uint64) uint32 {
 	if seed%2 == 0 {
 		return fsm.MachineVersion
 	}
-	turn := uint32(seed / 2 % (previousRules + 2))
-	return min(1+turn, previousRules)
+	return previousRules
 }
 
 func startedWith(rules uint32) workload.Situation {
@@ -38,14 +33,7 @@ func upgradedFrom(rules uint32) workload.Situation {
 	return workload.Situation(fmt.Sprint("a cluster was upgraded from rules of version ", rules))
 }
 
-// rulesSituations returns a start with each version, and an upgrade from each older one.
-func rulesSituations() []workload.Situation {
-	all := []workload.Situation{startedWith(fsm.MachineVersion)}
-	for rules := uint32(1); rules <= previousRules; rules++ {
-		all = append(all, startedWith(rules), upgradedFrom(rules))
-	}
-	return all
-}
+var rulesSituations = []workload.Situation{startedWith(fsm.MachineVersion), startedWith(previousRules), upgradedFrom(previousRules)}
 
 // noteFirstRules counts the version that a new cluster really follows.
 func (c *cluster) noteFirstRules() {

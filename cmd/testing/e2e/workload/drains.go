@@ -17,7 +17,7 @@ const plannedReason = closedReason + ", as planned"
 // drain drains a host now, or plans that.
 func (u *owner) drain(host string) {
 	c := change{wish: toDrain, subject: host, grace: u.drawGrace()}
-	if u.percent(50) && u.rules.known() >= plannedDrainRules {
+	if u.percent(50) {
 		c.by = u.seconds(2, 10)
 	}
 	u.changeHost(c)

@@ -61,8 +61,7 @@ func RunGreedy(cfg Config) {
 			defer greedy.Close()
 			defer rival.Close()
 			d.greedy, d.rival = greedy.Cluster(), rival.Cluster()
-			hasAllowances := d.hasAllowances()
-			if hasAllowances && d.percent(50) { // the rounds must then hold for a user with an allowance
+			if d.percent(50) { // the rounds must then hold for a user with an allowance
 				d.allow(0, 24*time.Hour)
 			}
 			for round := 0; round < greedyRounds && len(cfg.Record.Violations()) == 0; round++ {
@@ -74,7 +73,7 @@ func RunGreedy(cfg Config) {
 			if len(cfg.Record.Violations()) == 0 {
 				d.preemptBeforeDrain()
 			}
-			if hasAllowances && len(cfg.Record.Violations()) == 0 {
+			if len(cfg.Record.Violations()) == 0 {
 				d.outlastAllowance()
 			}
 		})

@@ -9,16 +9,8 @@ import (
 // Allowance checks that a user exceeds the limit for each user only while an allowance lasts.
 const Allowance Check = "allowance"
 
-// allowanceRules is the first version of the rules that has allowances.
-const allowanceRules = 7
-
 // greedyName is the name of the greedy user's identity, and also of its team.
 func (d *duel) greedyName() string { return "greedy-" + d.host.Name }
-
-func (d *duel) hasAllowances() bool {
-	status := insist(d.cfg, d.host.Name, d.admin.Status, &musterv1.StatusRequest{})
-	return status.GetState().GetMachineVersion() >= allowanceRules
-}
 
 // allow limits each user of the greedy team to one GPU, but allows the greedy user the whole host.
 func (d *duel) allow(priority int32, lasts time.Duration) {

@@ -20,8 +20,6 @@ const (
 	livingSets = 2
 	// mostRollouts is the greatest number of replicas after a scale.
 	mostRollouts = 3
-	// forecastRules is the first version of the rules under which callers can ask for forecasts.
-	forecastRules = 7
 	// taskRole is the role of an array. Each other job ends with its primaryRole.
 	taskRole, primaryRole = "task", "trainer"
 )
@@ -90,7 +88,7 @@ func (u *submitter) draw(name string) *musterv1.JobSpec {
 }
 
 // constrain may add what interrupts all roles without a failure.
-func (u *submitter) constrain(spec *musterv1.JobSpec, rules uint32) {
+func (u *submitter) constrain(spec *musterv1.JobSpec) {
 	preemptible, limited := u.percent(30), u.percent(30)
 	for _, role := range spec.Roles {
 		if preemptible {
@@ -98,8 +96,6 @@ func (u *submitter) constrain(spec *musterv1.JobSpec, rules uint32) {
 		}
 		if limited {
 			role.World.TimeLimitNs = int64(3500 * time.Millisecond)
-		}
-		if limited && rules >= requeueAtLimitRules {
 			role.World.RequeueAtLimit = 1
 		}
 	}
@@ -124,18 +120,13 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	}
 	ctx, cancel := patiently()
 	defer cancel()
-	rules := u.pool.rules.known()
-	u.constrain(spec, rules)
-	if rules >= noTorchrunRules {
-		drawOne(u.dice, spec.Roles...).World.Exec.NoTorchrun = u.percent(30)
-	}
-	if rules >= requeueRules {
-		u.drawOrder(spec)
-	}
-	if rules >= hostChoiceRules && spec.Array != nil {
+	u.constrain(spec)
+	drawOne(u.dice, spec.Roles...).World.Exec.NoTorchrun = u.percent(30)
+	u.drawOrder(spec)
+	if spec.Array != nil {
 		spec.Roles[0].World.WholeHosts = u.percent(15)
 	}
-	u.sets[spec.Job] = &set{JobSpec: spec, created: time.Now(), rules: rules}
+	u.sets[spec.Job] = &set{JobSpec: spec, created: time.Now()}
 	u.pool.mu.Lock()
 	for _, role := range spec.Roles {
 		for number := range max(fsm.TasksOf(spec.Array), mostRollouts) {
@@ -145,7 +136,7 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	u.pool.mu.Unlock()
 	_, err := u.client.Cluster().SubmitJob(ctx, &musterv1.SubmitJobRequest{Spec: spec})
 	u.record.Notef(spec.Job, "is submitted as {%v}; error: %v", spec, err)
-	if err == nil && rules >= forecastRules {
+	if err == nil {
 		u.forecast(ctx, spec)
 	}
 }
@@ -182,11 +173,8 @@ func (u *submitter) change(j *musterv1.JobView) {
 	}
 }
 
-// requeue requeues a job, if its rules know that. The cluster may refuse it.
+// requeue requeues a job. The cluster may refuse it.
 func (u *submitter) requeue(s *set) {
-	if s.rules < requeueRules {
-		return
-	}
 	c := change{Span: Span{From: time.Now()}, subject: s.Job, wish: toRestart}
 	ctx, cancel := patiently()
 	defer cancel()

@@ -29,7 +29,6 @@ type set struct {
 	created time.Time
 	retries int // that may have been applied
 	last    *musterv1.JobView
-	rules   uint32            // the version that the cluster had reached before the submission
 	charges map[string]uint32 // the most restarts that were seen for each role and world
 }
 
@@ -103,7 +102,7 @@ func (h *jobHistory) checkRuns(runs []Run) {
 			h.record.Failf(check, run.From, []string{run.Job, run.World}, "%v %s", run, text)
 		}
 		switch at := h.completed[run.World]; {
-		case !at.IsZero() && at.Before(run.From) && !s.mayStartLate(run, generations[run.World]):
+		case !at.IsZero() && at.Before(run.From):
 			fail(Once, "runs again after it was reported as completed")
 		case s.Array != nil && len(generations[run.World]) > 1+s.retries:
 			fail(Once, "repeats a task without a retry")

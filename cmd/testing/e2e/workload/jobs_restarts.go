@@ -32,7 +32,7 @@ func (u *submitter) checkRestarts(runs []Run) {
 		s := u.sets[name]
 		crashes := map[string]uint32{}
 		for _, run := range runs {
-			if run.Job == name && (run.End == Crashed || u.pool.chargedForUndoneStop(run, time.Now())) {
+			if run.Job == name && run.End == Crashed {
 				crashes[run.World]++
 				crashes[s.roleOf(run.World).GetName()]++
 			}
@@ -62,7 +62,7 @@ func (u *submitter) judgeEnd(s *set, crashes map[string]uint32, runs []Run) (_ C
 		if role.World.TimeLimitNs == 0 {
 			return Outcome, "has no time limit"
 		}
-	case budget > 0 && n <= budget && !s.blamesHostForOtherRole(role) && !s.sharesRestarts(role):
+	case budget > 0 && n <= budget && !s.blamesHostForOtherRole(role):
 		return Restarts, fmt.Sprintf("has given up after %d failures of %s, with %d restarts", n, role.Name, budget)
 	case n == 0 && !u.pool.jobLostHost(s.Job, runs, life):
 		return Outcome, "has failed, but neither its programs nor its hosts have"

@@ -14,8 +14,7 @@ import (
 // closedReason is the reason of each cordon and drain. The event about it quotes the reason.
 const closedReason = "an owner has closed it"
 
-// configure makes the scheduler impatient enough for a short test. The settings need rules of
-// version 2, and a restore takes them back.
+// configure makes the scheduler impatient enough for a short test. A restore takes the settings back.
 func (o *owners) configure(ctx context.Context) {
 	d := dice{o.cfg.random(999)}
 	request := &musterv1.SetRequest{Changes: []*musterv1.SettingChange{
@@ -51,7 +50,7 @@ func (u *owner) administer() {
 	} else {
 		_ = u.limit(drawOne(u.dice, ownerTeams[1:]...), u.limits())
 	}
-	if u.rules.known() >= allowanceRules && u.percent(30) {
+	if u.percent(30) {
 		drawOne(u.dice, u.users[1:]...).getAllowance(u)
 	}
 }

@@ -87,8 +87,7 @@ func (h *poolHistory) checkWishes(s sighting, view *musterv1.HostView) string {
 
 // lostItsDevices returns a run whose devices a host has given to another world. The cluster does so
 // only if it does not hear of the process, or does not wait for it: a stop waits neither for a rank
-// whose start is on its way, nor for one that a restart has replaced. Under rules of version 1, a
-// stop during a drain may not wait either.
+// whose start is on its way, nor for one that a restart has replaced.
 func (h *poolHistory) lostItsDevices(s sighting, view *musterv1.HostView, runs []Run) (_ Run, found bool) {
 	for _, run := range runs {
 		if run.Host != view.Name || !run.From.Before(s.From) || !run.To.IsZero() && run.To.Before(s.To.Add(leeway+h.stall)) {
@@ -99,7 +98,7 @@ func (h *poolHistory) lostItsDevices(s sighting, view *musterv1.HostView, runs [
 		})
 		since := Span{run.From.Add(-h.lease), s.To}
 		if taken && (run.Signaled.IsZero() || run.Signaled.Sub(run.From) > leeway+h.stall) && !h.disturbed(since, run.Host, "") &&
-			len(h.asked(run.World, since, toRestart)) == 0 && !h.sharesGraceOfDrain(run, since) {
+			len(h.asked(run.World, since, toRestart)) == 0 {
 			return run, true
 		}
 	}

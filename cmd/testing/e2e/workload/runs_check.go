@@ -52,9 +52,7 @@ func (h *poolHistory) checkOvertaken(earlier, run Run) {
 	if !sameRank(earlier, run) || earlier.Incarnation <= run.Incarnation || h.record.restoredDuring(h.lifeUntil(run.World, run.From)) {
 		return
 	}
-	if !h.wasNotAwaited(run, earlier) {
-		h.failRun(Fencing, run.From, run, earlier, "%v starts after %v", run, earlier)
-	}
+	h.failRun(Fencing, run.From, run, earlier, "%v starts after %v", run, earlier)
 }
 
 // checkGivenAway checks that no run starts after a user has seen that its host is lost, and has
@@ -109,9 +107,6 @@ func (h *poolHistory) checkKill(run Run) {
 		return
 	}
 	grace, life := time.Duration(h.jobs[run.World].Timeouts.ProcTimeoutNs), h.lifeUntil(run.World, run.To)
-	if h.sharesGraceOfDrain(run, life) {
-		return
-	}
 	for _, c := range append(h.asked(run.World, life, toStop), h.drains(h.placed[run.Generation], life)...) {
 		if c.grace != 0 {
 			grace = min(grace, c.grace)

@@ -164,19 +164,18 @@ func (u *owner) prepare(small bool) (create func()) {
 	if u.joinTeam() {
 		creator, team = u.member, u.team
 	}
-	rules := u.rules.known()
 	u.mu.Lock()
-	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, rules)
-	if !small && rules >= hostChoiceRules {
+	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small)
+	if !small {
 		u.hostChoice(j, u.cfg.Hosts)
 	}
-	j.Exec.WatchCollectives = !small && rules >= collectivesRules && len(u.jobs)%2 == 0
-	u.requeues(j, rules)
-	if u.cfg.Images && rules >= imageRules {
+	j.Exec.WatchCollectives = !small && len(u.jobs)%2 == 0
+	u.requeues(j)
+	if u.cfg.Images {
 		j.Exec.Image = u.imageDice.image()
 	}
 	if u.cfg.Starts {
-		u.start(j, rules)
+		u.start(j)
 	}
 	u.jobs[j.World] = j
 	u.mu.Unlock()

@@ -34,8 +34,8 @@ func (h *poolHistory) checkWorlds(runs []Run) {
 // judge returns what is wrong with a view of a world; an empty text if nothing is.
 func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Check, text string) {
 	j, life, hosts := h.jobs[w.World], h.lifeUntil(w.World, s.To), h.placed[w.Generation]
-	failures := h.ownFailures(j, w.Generation, runs, s.To) + h.chargesForUndoneStarts(w, s.To)
-	if w.Restarts > failures && !h.blamedForItsHost(w, s.To) {
+	failures := h.ownFailures(j, w.Generation, runs, s.To)
+	if w.Restarts > failures {
 		return Restarts, fmt.Sprintf("has used %d restarts after %d failures of its programs", w.Restarts, failures)
 	}
 	if name := missingHost(j, w); name != "" {
@@ -96,7 +96,6 @@ func (h *poolHistory) judgeFailure(w *musterv1.WorldView, failures uint32, life 
 		if failures == 0 && !h.disturbed(life, h.placed[w.Generation]...) {
 			return Outcome, "has failed, but neither its programs nor its hosts have"
 		}
-	case h.blamedForItsHost(w, life.To):
 	case failures <= j.Restart.MaxRestarts && (failures == 0 || len(j.Restart.GiveUpOn) == 0):
 		return Restarts, fmt.Sprintf("has given up after %d failures of its programs, with %d restarts", failures, j.Restart.MaxRestarts)
 	}
@@ -111,8 +110,6 @@ func (h *poolHistory) ownFailures(j job, generation uint64, runs []Run, by time.
 		switch {
 		case run.Generation != generation:
 		case !run.Troubled.IsZero() && !run.Troubled.After(by) && (run.End == Crashed || j.Hang.GetRestart()):
-			n++
-		case h.chargedForUndoneStop(run, by):
 			n++
 		case run.End == Completed && !run.To.After(by) && j.FinishWithinNs != 0:
 			if j.restartsRanksAlone() {

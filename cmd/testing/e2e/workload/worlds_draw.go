@@ -45,9 +45,8 @@ func (d dice) script(size uint32) Script {
 	return s
 }
 
-// job draws a world that a version of the rules accepts.
-func (d dice) job(cfg *Config, name, team string, small bool, rules uint32) job {
-	modern := rules >= schedulerRules
+// job draws a world with a program.
+func (d dice) job(cfg *Config, name, team string, small bool) job {
 	size := drawOne[uint32](d, 1, 1, 2, 2, 3, 4, 6)
 	if small {
 		size = 1
@@ -64,17 +63,16 @@ func (d dice) job(cfg *Config, name, team string, small bool, rules uint32) job 
 	if d.percent(5) {
 		j.Timeouts.StartNs = int64(d.seconds(5, 30))
 	}
-	if d.recovery(j, modern); j.Hang != nil {
+	d.recovery(j)
+	if j.Hang != nil {
 		j.Hang.AfterNs += int64(cfg.Stall)
 	}
 	d.placement(j, drawOne(d, cfg.Hosts...))
-	if modern {
-		d.resources(j)
-	}
-	if modern && !small && j.Restart.GetRanks() == musterv1.RestartPolicy_RANKS_ALL && d.percent(40) {
+	d.resources(j)
+	if !small && j.Restart.GetRanks() == musterv1.RestartPolicy_RANKS_ALL && d.percent(40) {
 		d.elastic(j)
 	}
-	if rules >= uploadRules && cfg.Uploads && d.percent(30) {
+	if cfg.Uploads && d.percent(30) {
 		j.upload = drawOne(d, uploads()...)
 		j.Upload = &musterv1.Upload{Hash: j.upload.GetHash()}
 	}
@@ -89,7 +87,7 @@ func execOf(cfg *Config, s Script) *musterv1.Exec {
 }
 
 // recovery draws what follows a failure.
-func (d dice) recovery(j job, modern bool) {
+func (d dice) recovery(j job) {
 	switch n := d.IntN(10); {
 	case n == 0:
 		j.OnFailure, j.Timeouts.EvictionNs = musterv1.FailurePolicy_FAILURE_POLICY_KEEP, int64(d.seconds(5, 20))
@@ -103,7 +101,7 @@ func (d dice) recovery(j job, modern bool) {
 		if d.percent(10) {
 			j.Restart.GiveUpOn = []uint32{codeCrashed}
 		}
-		if modern && d.percent(20) {
+		if d.percent(20) {
 			j.Restart.WindowNs = int64(d.seconds(10, 60))
 		}
 	}
@@ -131,7 +129,7 @@ func (d dice) placement(j job, host Host) {
 	}
 }
 
-// resources draws what needs rules of version 2.
+// resources draws what the scheduler considers: preemption, resources and a time limit.
 func (d dice) resources(j job) {
 	j.Preemptible, j.DistinctHosts = d.percent(45), d.percent(15)
 	if j.Preemptible {
@@ -169,24 +167,24 @@ func (d dice) hostChoice(j job, hosts []Host) {
 
 // start may make a world a batch job, or give it standby. A batch job has one rank, since the
 // checks do not know placeholders.
-func (d dice) start(j job, rules uint32) {
+func (d dice) start(j job) {
 	endsAsOne := !j.restartsRanksAlone() && j.OnFailure != musterv1.FailurePolicy_FAILURE_POLICY_KEEP
 	mayBeBatch := j.Elastic == nil && j.size() == 1 && endsAsOne && j.Exec.DevicesPerProc == 0
-	if rules >= batchRules && mayBeBatch && d.percent(60) {
+	if mayBeBatch && d.percent(60) {
 		j.Exec.Steps = true
 		j.ProcsPerHost = 1
 		return
 	}
-	j.Exec.Standby = rules >= standbyRules && j.Restart != nil && d.percent(40)
+	j.Exec.Standby = j.Restart != nil && d.percent(40)
 }
 
 // requeues may let a world queue again on request, or at its time limit.
-func (d dice) requeues(j job, rules uint32) {
+func (d dice) requeues(j job) {
 	if j.Restart.GetRanks() != musterv1.RestartPolicy_RANKS_ALL {
 		return
 	}
-	j.Requeue = rules >= requeueRules && d.percent(50)
-	if rules >= requeueAtLimitRules && j.TimeLimitNs != 0 {
+	j.Requeue = d.percent(50)
+	if j.TimeLimitNs != 0 {
 		j.RequeueAtLimit = d.between(0, 2)
 	}
 }

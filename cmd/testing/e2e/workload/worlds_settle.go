@@ -95,7 +95,7 @@ func (h *poolHistory) progress(s sighting, runs []Run) (late map[string]string, 
 		switch fits := h.fits(s, w, running+completed > 0); {
 		case running > 0 && running+completed == size, makesSteps && !j.restartsRanksAlone() && running+completed+lost == size:
 			done = append(done, w)
-		case j.writtenOff, h.awaitsEndedMaster(s, w, runs):
+		case j.writtenOff:
 			done = append(done, w)
 		case j.OnFailure == musterv1.FailurePolicy_FAILURE_POLICY_KEEP && w.Condition.Status == musterv1.Status_STATUS_UNHEALTHY:
 			done = append(done, w) // it waits for its owner
@@ -152,7 +152,7 @@ func (h *poolHistory) fits(s sighting, w *musterv1.WorldView, begun bool) bool {
 		return false
 	case begun && j.ProcsPerHost == 0:
 		places = j.size() - each + 1
-	case w.ProcsPerHostChosen && h.rules.known() >= leaderSchedules:
+	case w.ProcsPerHostChosen:
 		each, places, distinct = 1, j.size(), false
 	}
 	if j.needsMoreThanNamed() && !h.namedHostsFit(s, j) {

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -31,7 +30,6 @@ type poolStory struct {
 func newPoolStory() *poolStory {
 	hosts := []Host{{"h1", 2, []string{"0", "1"}, map[string]string{"rack": "a"}}, {"h2", 2, []string{"0", "1"}, map[string]string{"rack": "b"}}}
 	s := &poolStory{poolHistory: newPoolHistory(&Config{Record: NewRecord(), Hosts: hosts, Lease: 10 * time.Second}, &watchers{})}
-	s.rules.learn(fsm.MachineVersion, second(0))
 	for _, name := range []string{"job-2", "job-1"} {
 		s.job = job{team: "red", created: second(1), WorldSpec: &musterv1.WorldSpec{
 			World: name, Shape: &musterv1.Shape{Dims: []uint32{1}}, ProcsPerHost: 1, Exec: &musterv1.Exec{DevicesPerProc: 1},
@@ -53,13 +51,6 @@ func newPoolStory() *poolStory {
 	s.place("job-1", "0")
 	s.sightings = []sighting{{Span: Span{second(5), second(5)}}, {Span{second(20), second(20)}, []*musterv1.WorldView{s.world}, views, 0}}
 	return s
-}
-
-// upgrade lets the cluster follow an older version of the rules until some time.
-func (s *poolStory) upgrade(from uint32, at float64) {
-	s.rules = &rulesHistory{}
-	s.rules.learn(from, second(0))
-	s.rules.learn(fsm.MachineVersion, second(at))
 }
 
 // start adds a run of job-1.
@@ -169,19 +160,8 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		}, func(s *poolStory) { s.first.Size = 2 }},
 		{Once, "repeats the attempt", func(s *poolStory) { s.start("h2", 30, 1, 101) }, func(s *poolStory) { s.strike("h1", 10, 30) }},
 		{Once, "starts while", func(s *poolStory) { s.start("h1", 30, 2, 101).Devices = []string{"1"} }, func(s *poolStory) { s.end(Crashed, 30) }},
-		{Fencing, "starts after", func(s *poolStory) { s.start("h2", 11, 0, 99) }, func(s *poolStory) { s.upgrade(1, 100) }},
-		{Fencing, "starts after", func(s *poolStory) { s.moveStartingRank(); s.upgrade(5, 100) }, func(s *poolStory) { s.upgrade(4, 100) }},
-		{Fencing, "starts after", func(s *poolStory) { s.moveStartingRank(); s.upgrade(4, 0.5) }, func(s *poolStory) { s.upgrade(4, 9) }},
-		{Fencing, "starts after", func(s *poolStory) {
-			s.moveStartingRank()
-			s.upgrade(4, 100)
-			s.changes[0].subject = "h1"
-		}, func(s *poolStory) { s.changes[0].subject = "h2" }},
-		{Fencing, "starts after", func(s *poolStory) {
-			s.moveStartingRank()
-			s.upgrade(4, 100)
-			s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_ALL
-		}, func(s *poolStory) { s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_FAILED }},
+		{Fencing, "starts after", func(s *poolStory) { s.start("h2", 11, 0, 99) }, func(s *poolStory) { s.runs[1].From = second(9) }},
+		{Fencing, "starts after", func(s *poolStory) { s.moveStartingRank() }, func(s *poolStory) { s.runs[1].From = second(9) }},
 		{Fencing, "starts after", func(s *poolStory) {
 			s.start("h2", 11, 0, 99).Signaled = second(11)
 			s.strike("h2", 5, 12)
@@ -222,13 +202,12 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		{Restarts, "after 0 failures", func(s *poolStory) {
 			s.ask(change{wish: toUpdate, subject: "job-1"}, 12)
 			s.world.Restarts, s.first.Signaled = 1, second(12)
-			s.upgrade(3, 15)
 			s.record.restores = []Span{{second(13), second(14)}}
-		}, func(s *poolStory) { s.upgrade(2, 15) }},
+		}, func(s *poolStory) { s.world.Restarts = 0 }},
 		{Restarts, "after 0 failures", func(s *poolStory) {
 			s.world.Restarts, s.world.FirstCause = 1, &musterv1.Cause{Exit: &musterv1.Exit{Failure: "stopped before it was started"}}
 			s.record.restores = []Span{{second(13), second(14)}}
-		}, func(s *poolStory) { s.upgrade(2, 15) }},
+		}, func(s *poolStory) { s.world.Restarts = 0 }},
 		{Restarts, "has given up", func(s *poolStory) { s.end(Crashed, 12); s.is(musterv1.Status_STATUS_FAILED) }, func(s *poolStory) { s.job.Restart.MaxRestarts = 0 }},
 		{Outcome, "has failed", func(s *poolStory) { s.job.Restart = nil; s.is(musterv1.Status_STATUS_FAILED) }, func(s *poolStory) { s.strike("h1", 11, 19) }},
 		{Outcome, "time limit", func(s *poolStory) {
