@@ -1,34 +1,46 @@
 # NUMBER=COMMIT for each release in the manual's table.
 RELEASES := $(shell sed -nE 's/^\| (v[0-9.]+) \| ([0-9a-f]+) \|.*/\1=\2/p' deploy/docs/reference/releases.md)
 commit_of = $(patsubst $(1)=%,%,$(filter $(1)=%,$(RELEASES)))
+NUMBERS := $(filter v%,$(subst =, ,$(RELEASES)))
 
+# The release that "make test-upgrade" starts from, by its number or as a revision. The table begins with the last one.
+FROM ?= $(firstword $(NUMBERS))
+# The newest release before version.OldestRelease. Its programs and those of this tree refuse each other.
+TOO_OLD := v1.5.0
 # The release with the earlier format, which needs a migration.
 EARLIER := v0.1.0
-# The releases that "make test-upgrade" starts from, by their numbers or as revisions.
-FROM ?= $(filter-out $(EARLIER),$(filter v%,$(subst =, ,$(RELEASES))))
+# A host may still run the keepers of these releases. "make test-upgrade" covers those of FROM.
+KEEPERS ?= $(filter-out $(FROM) $(EARLIER),$(NUMBERS))
 
 # A tree is kept under its commit, since FROM may be a name that moves. Without the commit, the recipe below gets the name.
 tree_of = $(CURDIR)/.build/released/$(shell git rev-parse --quiet --verify '$(1)^{commit}' 2>/dev/null || echo '$(1)')
 released_tree = $(call tree_of,$(or $(call commit_of,$(1)),$(1)))
-OLD_MEMBERS := $(sort $(foreach from,$(FROM),$(call released_tree,$(from))/member))
-EARLIER_BINARY := $(call released_tree,$(EARLIER))/muster
-TEST_UPGRADE = MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/testing/e2e/process
+binary_of = $(call released_tree,$(1))/muster
+LAST_BINARY := $(call binary_of,$(FROM))
+LAST_MEMBER := $(call released_tree,$(FROM))/member
+TEST_RELEASE = MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 ./cmd/testing/e2e/process
 
-.PHONY: test-upgrade bench-release formats
+.PHONY: test-upgrade test-too-old test-old-keepers test-migration bench-release formats
 
-test-upgrade: build $(OLD_MEMBERS) $(EARLIER_BINARY) ## test upgrades from each release, or from FROM; it builds them from the git history
-	@[ -n '$(FROM)' ] || { echo "cannot test an upgrade: FROM is empty; give a release or a revision" >&2; exit 1; }
+test-upgrade: build $(LAST_MEMBER) ## test the upgrade from the last release, or from FROM; it builds that from the git history
+	MUSTER_OLD_BINARY='$(LAST_BINARY)' $(TEST_RELEASE) -run '^TestUpgrade_'
+
+test-too-old: build $(call binary_of,$(TOO_OLD)) ## test the refusals between this tree and an unsupported release, and its upgrade
+	MUSTER_TOO_OLD_BINARY='$(call binary_of,$(TOO_OLD))' $(TEST_RELEASE) -run '^TestTooOld_'
+
+test-old-keepers: build $(foreach release,$(KEEPERS),$(call binary_of,$(release))) ## test the takeover of keepers of older releases, or of KEEPERS
 	@code=0; \
-	$(foreach from,$(FROM),echo '== from $(from)'; MUSTER_OLD_BINARY='$(call released_tree,$(from))/muster' $(TEST_UPGRADE) || code=1;) \
-	echo '== from $(EARLIER)'; MUSTER_EARLIER_BINARY='$(EARLIER_BINARY)' $(TEST_UPGRADE); \
+	$(foreach release,$(KEEPERS),echo '== keepers of $(release)'; \
+		MUSTER_OLD_BINARY='$(call binary_of,$(release))' $(TEST_RELEASE) -run '^TestUpgrade_OldKeepers' || code=1;) \
 	exit $$code
 
-# The table begins with the last release.
-LAST_BINARY := $(call released_tree,$(firstword $(FROM)))/muster
+test-migration: build $(call binary_of,$(EARLIER)) ## test the migration of the state of v0.1.0
+	MUSTER_EARLIER_BINARY='$(call binary_of,$(EARLIER))' $(TEST_RELEASE) -run '^TestUpgrade_From5adcc2c$$'
+
 bench-release: build $(LAST_BINARY) heal-torch ## compare the speed of this tree with the last release, or with FROM: 7 minutes
 	PATH='$(HEAL_TORCH)/bin':"$$PATH" go run ./cmd/testing/bench release -release '$(LAST_BINARY)' $(BENCH)
 
-$(OLD_MEMBERS): %/member: %/muster
+$(LAST_MEMBER): %/member: %/muster
 	cd '$(@D)' && go build -buildvcs=false -ldflags "-s -w" -o member ./deploy/member
 
 # upgrade-check tells binaries apart by their version. The earliest release has no small keeper.

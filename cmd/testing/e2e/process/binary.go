@@ -89,10 +89,16 @@ func moveTemp() (dir string, err error) {
 // muster runs a verb of the command line.
 func muster(t testing.TB, servers string, args []string) (code int, out, errs string) {
 	t.Helper()
+	return musterOf(t, Binary(t), servers, args)
+}
+
+// musterOf is muster with another binary than Binary's.
+func musterOf(t testing.TB, binary, servers string, args []string) (code int, out, errs string) {
+	t.Helper()
 	var stdout, stderr bytes.Buffer
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, Binary(t), append([]string{"--servers", servers}, args...)...)
+	cmd := exec.CommandContext(ctx, binary, append([]string{"--servers", servers}, args...)...)
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &stdout, &stderr, local.Attributes()
 	err := cmd.Run()
 	if exit := new(exec.ExitError); err != nil && !errors.As(err, &exit) {

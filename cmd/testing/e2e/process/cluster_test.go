@@ -33,6 +33,8 @@ type Cluster struct {
 	client *client.Client // for the cluster's own questions
 	// patience replaces the usual one in Eventually, unless it is 0.
 	patience time.Duration
+	// commandLine is the binary that Muster runs, unless it is empty.
+	commandLine string
 }
 
 // New starts three servers n1, n2 and n3 with flags, and waits until they have a leader. Their
@@ -108,7 +110,7 @@ func (c *Cluster) Client() *client.Client {
 // Muster runs a verb of the command line against the cluster.
 func (c *Cluster) Muster(args ...string) (code int, out, errs string) {
 	c.t.Helper()
-	return muster(c.t, c.Addresses(), args)
+	return musterOf(c.t, cmp.Or(c.commandLine, Binary(c.t)), c.Addresses(), args)
 }
 
 // succeeds runs a verb that must succeed, and returns its output.

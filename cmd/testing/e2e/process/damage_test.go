@@ -96,6 +96,7 @@ func TestRunbook_InDoubt(t *testing.T) {
 
 // TestUpgrade_DoubtEndsAmongOldServers also goes back to the release, and forth again.
 func TestUpgrade_DoubtEndsAmongOldServers(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := releasedCluster(t)
 	s := c.Servers[(slices.Index(c.Servers, c.Leader())+1)%len(c.Servers)]

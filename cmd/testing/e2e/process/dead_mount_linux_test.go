@@ -48,16 +48,17 @@ func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 	require.NotContains(t, agent.Log(), "cannot start ranks")
 }
 
-// TestUpgrade_OldKeeperHangsInItsStart: such a keeper has written no status, and reads no order.
-func TestUpgrade_OldKeeperHangsInItsStart(t *testing.T) {
+// TestUpgrade_OldKeepersHangInTheirStart: such a keeper has written no status, and reads no order.
+func TestUpgrade_OldKeepersHangInTheirStart(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	old := oldRelease(t)
 	dead, isCalled := need.WatchedDeadMount(t)
-	c := OneServer(t, "--lease", "10s")
+	c := releasedServer(t, old, "--lease", "1m")
 	agent := startInstalledAgent(t, c, old, "a", "--devices", "0", "--check", "true")
 	c.succeeds("world", "create", "stuck", "--procs", "1", "--devices", "1", "--", dead+"/program")
 	c.Eventually("a keeper to wait for the mount", isCalled)
+	c.upgradeAtOnce()
 	agent.reload(Binary(t))
 	c.succeeds("world", "stop", "stuck")
 	c.succeeds("world", "create", "next", "--procs", "1", "--devices", "1", "--", "true")

@@ -289,11 +289,5 @@ func TestUpgrade_DebugWithOlderServers(t *testing.T) {
 	need.RealTime(t)
 	c := releasedCluster(t)
 	c.restartWith(c.Servers[0], Binary(t))
-	files := c.callerWith().debug(t)
-	files.requireComplete(t, "n1")
-	require.Contains(t, files, "servers/n2/status.json")
-	require.Contains(t, files, "servers/n2/metrics.txt")
-	if files["servers/n2/cpu.pprof"] == "" {
-		require.Regexp(t, `"server": "n2"[^}]*v1.5.0 or later`, files["index.json"])
-	}
+	c.callerWith().debug(t).requireComplete(t, "n1", "n2", "n3")
 }

@@ -123,39 +123,3 @@ func TestExec_EndsWithAPreemptionAfterAReload(t *testing.T) {
 	e.ends(93, "the rank has ended")
 	requireGone(t, c, processes)
 }
-
-// TestUpgrade_Exec: if any party is of v1.1.0, a command ends with the leader.
-func TestUpgrade_Exec(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	old := oldRelease(t)
-	if !hasJobs(t) {
-		t.Skip("the release has no exec")
-	}
-	c := clusterBeforeVersion3(t)
-	a := startInstalledAgent(t, c, Binary(t), "a")
-	c.create(t, "w", 1, "exec sleep 1000")
-	endsAt := func(binary, says string, event func()) {
-		t.Helper()
-		c.awaitExec("w")
-		dir := t.TempDir()
-		e := startExec(t, c, func(cmd *exec.Cmd) { cmd.Path = binary }, "w", "--", "env", "DIR="+dir, "sh", "-c", family)
-		processes := pids(t, c, dir, 3)
-		event()
-		e.ends(93, says)
-		requireGone(t, c, processes)
-	}
-	const changed = "the leader has changed"
-	transfer := func() { c.must("cluster", "transfer-leader") }
-	endsAt(Binary(t), changed, transfer) // old servers
-	c.roll(Binary(t))
-	c.beginNewRules()
-	endsAt(old, changed, transfer) // an old caller
-	endsAt(Binary(t), "older release", func() { a.reload(old) })
-	endsAt(Binary(t), changed, transfer) // an old agent
-	a.reload(Binary(t))
-	c.awaitExec("w")
-	_, count := openCounter(t, c, "w")
-	transfer()
-	count()
-}

@@ -67,20 +67,3 @@ func TestGPUFault_ReachesMetricsAndWebhooks(t *testing.T) {
 	r.succeeds("drain", "gpu01", "--by", "4h")
 	r.Eventually("a post of the plan", drain.Load)
 }
-
-func TestUpgrade_SamplesOfGPUsAwaitTheRules(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	c := releasedCluster(t)
-	if c.rulesInForce() != 2 {
-		t.Skip("it needs a release of version 2: make test-upgrade FROM=v1.1.0")
-	}
-	r := newGPURig(c, fakegpu.New(t, 1))
-	defer r.agent.Stop()
-	r.hang("w")
-	r.runs("w.1.0")
-	c.refuses("version 3", "team", "set", "vision", "--stop-idle-after", "2h")
-	c.roll(Binary(t))
-	c.beginNewRules()
-	c.shows(`GPU-MEMORY\n.* 0% `, "ps", "w")
-}

@@ -1,12 +1,9 @@
 package process
 
 import (
-	"os/exec"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/need"
 )
@@ -93,55 +90,4 @@ func TestHoldCommands(t *testing.T) {
 			srun -Q printenv SLURM_JOB_PARTITION SLURMD_NODENAME`))
 		u.awaitOutput("no host of the default partition gpu", "sbatch --wrap true -w "+batchHostPrefix+"1 2>&1 || true")
 	})
-}
-
-// TestUpgrade_HoldsNeedTheNewRules: under the servers of a release, each new option fails with its
-// name, and creates no job. The command lines of that release still work.
-func TestUpgrade_HoldsNeedTheNewRules(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	skipUnlessReleaseHasVersion6(t)
-	u := batchPoolOn(t, releasedCluster(t), 0).user(t)
-	id := u.sh("sbatch --parsable --begin now --requeue --wrap true")
-	for line, words := range map[string]string{
-		"muster submit --hold -- true":                   "cannot use --hold or --begin",
-		"muster submit --begin 1h --array 0-1 -- true":   "cannot use --hold or --begin",
-		"muster submit --after-start " + id + " -- true": "cannot use --after-start",
-		"muster hold " + id:                              "cannot hold jobs",
-		"muster release " + id:                           "cannot release jobs",
-		"muster requeue --hold " + id:                    "cannot use --hold",
-		"sbatch -H --wrap true":                          "cannot use --hold or --begin",
-		"srun --begin now+1hour true":                    "cannot use --hold or --begin",
-		"sbatch --wrap true -d after:" + id:              "cannot use --dependency after",
-		"scontrol hold " + id:                            "cannot hold, release or delay a job",
-		"scontrol update StartTime=noon JobId=" + id:     "cannot hold, release or delay a job",
-	} {
-		code, _, errs := u.try(line)
-		require.Equal(t, 1, code, line)
-		assert.Regexp(t, words+".*version 7", errs, line)
-	}
-	assert.Equal(t, id+" 5:00 N/A", u.sh("scontrol update TimeLimit=5 JobId="+id+" && sinfo -h && squeue -h --start -o '%i %l %S'"))
-	assert.Contains(t, u.sh("sbatch --test-only --wrap true 2>&1"), "the job is valid")
-}
-
-// TestUpgrade_OldClientsMeetHoldsAndNewSettings: the last release shows a held job as pending, and
-// ignores the settings visibility and default-partition.
-func TestUpgrade_OldClientsMeetHoldsAndNewSettings(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	skipUnlessReleaseHasVersion6(t)
-	p, old := newBatchPool(t, 1), oldRelease(t)
-	ann, bob := p.person(t, "ann", "vision"), p.person(t, "bob", "audio")
-	p.must("cluster", "set", "visibility=pool", "default-partition=absent")
-	ann.sh("muster submit --name kept --hold -- true")
-	require.Regexp(t, `kept +Pending`, ann.sh(old+" jobs"))
-	require.Equal(t, "PENDING", bob.sh("squeue -h -o %T"))
-	require.Empty(t, bob.sh(old+" squeue -h"))
-	bob.sh(old + " sbatch --wait --wrap true")
-}
-
-func skipUnlessReleaseHasVersion6(t *testing.T) {
-	if !strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  seff ") {
-		t.Skip("it needs a release with version 6: make test-upgrade FROM=v1.5.0")
-	}
 }

@@ -74,24 +74,3 @@ func TestLogFiles(t *testing.T) {
 		})
 	})
 }
-
-func TestUpgrade_OldRulesIgnoreNoSettingOfSubmit(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	c := releasedCluster(t)
-	if c.rulesInForce() != 2 {
-		t.Skip("it needs a release of version 2: make test-upgrade FROM=v1.1.0")
-	}
-	for command, want := range map[string]string{
-		"--name a-%j -- true":    `^a-\d+`,
-		"--name a-%j-b -- true":  "cannot use a name with %j",
-		"--private -- true":      "cannot use --private",
-		"--private -a 1 -- true": "cannot use --private",
-		"--log-file out -- true": "cannot use --log-file",
-		"-f - <<<'{command: ls, on-failure: restart-job, give-up-on: 2}'":               "cannot use backoff, give-up-on",
-		"-f - <<<'{command: ls, roles: {a: {on-failure: restart-job, backoff: 2s}}}'":   "cannot use backoff, give-up-on",
-		"-f - <<<'{command: ls, give-up-on: 2, roles: {a: {on-failure: restart-job}}}'": `^job-\d+`,
-	} {
-		require.Regexp(t, "(?m)"+want, c.inShell(t, t.TempDir(), "muster submit "+command+" 2>&1 || true"), command)
-	}
-}

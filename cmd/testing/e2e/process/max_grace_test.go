@@ -6,14 +6,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/need"
-	"muster/fsm"
 )
 
 const (
 	ignoresStops = `trap "" TERM; echo deaf; exec sleep 600`
 	// graceIsCut is in the explanation of a world whose stop is bounded.
-	graceIsCut     = "whatever its grace"
-	maxGraceAdvice = "muster cluster set max-grace=15m"
+	graceIsCut = "whatever its grace"
 )
 
 // overrun lets a world that runs ignoresStops reach a time limit.
@@ -54,28 +52,6 @@ func TestMaxGrace_RunHasNone(t *testing.T) {
 	run := Start(t, "run", "run", "--", Binary(t), "status", "-o", "json")
 	require.Zero(t, run.Ended(), run.Log())
 	require.Regexp(t, `(?i)"max_?grace_?ns":\s*"-1"`, run.Log())
-}
-
-func TestUpgrade_CutsNoGraceUntilMaxGraceIsSet(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	old, c := oldRelease(t), releasedCluster(t)
-	if c.rulesInForce() != fsm.BoundsHolding-1 {
-		t.Skip("it needs the last release without max-grace: make test-upgrade FROM=v1.1.0")
-	}
-	startInstalledAgent(t, c, old, "a")
-	c.succeeds("world", "create", "hog", "--procs", "1", "--grace", "24h", "--", "sh", "-c", ignoresStops)
-	c.roll(Binary(t))
-	require.NotContains(t, c.succeeds("status"), "max-grace")
-	c.beginNewRules()
-	c.shows(maxGraceAdvice, "status")
-	require.NotContains(t, c.succeeds("status"), "flags differ")
-	c.overrun("hog")
-	require.NotContains(t, c.succeeds("explain", "hog"), graceIsCut)
-
-	c.succeeds("cluster", "set", "max-grace=1s")
-	c.shows(`Status:\s+Failed`, "world", "get", "hog")
-	require.NotContains(t, c.succeeds("status"), "max-grace")
 }
 
 // TestSurvivor_KeepsItsSlotAndGPU: the program or its child hangs in the kernel.

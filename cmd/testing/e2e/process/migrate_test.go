@@ -183,7 +183,7 @@ func TestUpgrade_From5adcc2c(t *testing.T) {
 	need.RealTime(t)
 	binary := os.Getenv("MUSTER_EARLIER_BINARY")
 	if binary == "" {
-		t.Skip("make test-upgrade: it builds the binary of the earlier release")
+		t.Skip("make test-migration: it builds the binary of the earlier release")
 	}
 	c := New(t)
 	old := earlierCluster{c, binary}

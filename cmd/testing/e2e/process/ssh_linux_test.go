@@ -373,30 +373,3 @@ func TestSSH_People(t *testing.T) {
 	requireGone(t, p.Cluster, pids(t, p.Cluster, dir, 1))
 	refused(ann, "revoked")
 }
-
-func TestUpgrade_SSH(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	c, port := clusterBeforeVersion3(t), closedPort(t)
-	l, agent := newLaptop(t, c), startInstalledAgent(t, c, oldRelease(t), "a")
-	c.create(t, "w", 2, "exec sleep 1000", "--restart", "all")
-	c.wait(t, 0, "w", "live")
-	refused := func(text string) {
-		t.Helper()
-		l.refused(t, "w.muster", text)
-		c.refuses(text, "forward", "w", "0:"+port)
-	}
-	refused("muster cluster upgrade-check")
-	c.roll(Binary(t))
-	refused("muster cluster upgrade-check")
-	c.beginNewRules()
-	refused("--needs ssh")
-	require.NotContains(t, c.history("w"), "exec")
-	agent.reload(Binary(t))
-	if !hasJobs(t) { // its keepers admit no commands
-		c.must("world", "restart", "w", "--all")
-	}
-	c.awaitExec("w/1")
-	l.prints(t, "ssh w.1.muster printenv RANK", "1")
-	c.RequireConverged()
-}

@@ -143,9 +143,6 @@ func TestUpgrade_Standby(t *testing.T) {
 	t.Parallel()
 	needPython(t)
 	old := oldRelease(t)
-	if help, _ := exec.Command(old, "world", "create", "--help").CombinedOutput(); !strings.Contains(string(help), "--standby") {
-		t.Skip("it needs a release with --standby: make test-upgrade FROM=v1.1.0")
-	}
 	c := OneServer(t, "--lease", "10s")
 	agent := startInstalledAgent(t, c, old, "a")
 	w := newStandbyWorld(t, c, "w", map[string]string{
@@ -156,8 +153,7 @@ func TestUpgrade_Standby(t *testing.T) {
 	requireGone(t, c, []int{parked})
 	w.explains("its imports wait at late.py:2, which writes")
 	c.must("world", "restart", "w", "--all")
-	// v1.1.0 sets no TMPDIR. No release up to v1.5.0 sets the interface, which a host may need.
-	w.eventually("started (warm|cold: the variable (TMPDIR|GLOO_SOCKET_IFNAME) has changed)", "explain", "w")
+	w.eventually("started warm", "explain", "w")
 	w.restartsWarm(2, "library")
 	require.Zero(t, agent.Stop())
 }

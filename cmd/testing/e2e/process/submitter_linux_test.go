@@ -10,8 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/need"
-	musterv1 "muster/proto/muster/v1"
-	"muster/transport/client"
 )
 
 // inShell returns the output of a script, in which the function muster calls the cluster.
@@ -76,42 +74,4 @@ func TestSubmitter(t *testing.T) {
 			done
 			echo done`))
 	})
-}
-
-// TestUpgrade_Ulimits: they stay behind until the rules move, and an old agent still runs the job.
-func TestUpgrade_Ulimits(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	c, dir := clusterBeforeVersion3(t), t.TempDir()
-	agent := startInstalledAgent(t, c, oldRelease(t), "a")
-	create := func(name, program string, args ...string) (stored string) {
-		ulimits := client.OwnUlimits()
-		ulimits.Umask = new(uint32(0o067))
-		_, err := c.client.Cluster().UpsertWorld(t.Context(), &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{
-			World: name, Shape: &musterv1.Shape{Dims: []uint32{1}}, Exec: &musterv1.Exec{Program: program, Args: args}, Ulimits: ulimits,
-		}})
-		require.NoError(t, err)
-		return c.must("world", "get", name)
-	}
-	for _, step := range []func(){func() {}, func() { c.roll(Binary(t)) }} {
-		step()
-		require.NotContains(t, create("early", "sleep", "600"), "Ulimits:")
-		if hasJobs(t) {
-			require.NotContains(t, c.inShell(t, dir, `muster world get $(muster submit -- true); muster submit --wait -a 0 -- true`), "Ulimits:")
-		}
-	}
-	c.beginNewRules()
-	require.NotContains(t, create("early", "sleep", "600"), "Ulimits:", "a repeated request changes nothing")
-	require.Contains(t, create("late", "sh", "-c", "umask"), "umask 067")
-	c.wait(t, 0, "late", "completed")
-	require.Contains(t, c.must("explain", "late"), "host a ignored the submitter's umask and limits")
-
-	agent.reload(Binary(t))
-	c.awaitSession("early")
-	c.must("world", "run-again", "late")
-	c.wait(t, 0, "late", "completed")
-	require.Equal(t, "0067", c.must("logs", "late/0"))
-	require.NotContains(t, c.must("explain", "late"), "ignored")
-	c.RequireConverged()
-	require.Zero(t, agent.Stop())
 }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -128,19 +127,17 @@ func useCommandLine(t *testing.T, c *Cluster, binary string) {
 	prints("view --ended", "broken +Failed")
 	fails("world get none", 1, "none")
 
-	if hasJobs(t) {
-		prints("submit --wait -- printenv KEY", "^hush$")
-		prints("submit --name tasks --array 0-1 -- sh -c", "tasks", "test -e mended")
-		fails("job wait tasks", 1, "2 of 2 tasks failed")
-		touch(t, dir, "mended")
-		prints("job retry tasks", "2 tasks")
-		prints("job wait tasks", "Completed")
-		prints("job list --ended --mine", "tasks")
-		prints("job delete tasks", "tasks")
-		prints("team set audio --gpus 1", "audio")
-		prints("queue -o json", "worlds")
-		prints("usage", "olga")
-	}
+	prints("submit --wait -- printenv KEY", "^hush$")
+	prints("submit --name tasks --array 0-1 -- sh -c", "tasks", "test -e mended")
+	fails("job wait tasks", 1, "2 of 2 tasks failed")
+	touch(t, dir, "mended")
+	prints("job retry tasks", "2 tasks")
+	prints("job wait tasks", "Completed")
+	prints("job list --ended --mine", "tasks")
+	prints("job delete tasks", "tasks")
+	prints("team set audio --gpus 1", "audio")
+	prints("queue -o json", "worlds")
+	prints("usage", "olga")
 
 	prints("logout", "Logged out") // from now on it uses the secret
 	prints("access revoke olga", "olga")
@@ -170,48 +167,25 @@ var releasedPythonTests = []string{
 	"test_members.Members.test_stop_waits_for_the_program", "test_members.Members.test_exception_is_the_cause",
 	"test_members.Members.test_take_over", "test_members.Members.test_revoked",
 	"test_members.Hosted.test_progress_and_drain", "test_members.Hosted.test_exit_code_counts",
-}
-
-// releasedPythonJobTests are those that need a release with jobs.
-var releasedPythonJobTests = []string{
 	"test_submit.Submit.test_directory_and_environment", "test_upload.Arrival.test_frozen_and_sent_once",
 	"test_jobs.Jobs.test_roles_find_each_other", "test_jobs.Jobs.test_array_and_retry", "test_jobs.Jobs.test_scale_and_stop",
 }
 
 // usePython runs tests of the release with the package of a source tree, and with a command line.
 func usePython(t *testing.T, c *Cluster, binary, tree string) {
-	python, dir, tests := grpcPython(t), t.TempDir(), releasedPythonTests
-	if hasJobs(t) {
-		tests = slices.Concat(tests, releasedPythonJobTests)
-	}
+	python, dir := grpcPython(t), t.TempDir()
 	secret, err := tlsconf.ReadPrivate(tlsconf.UserSecretPath())
 	require.NoError(t, errors.Join(err, tlsconf.WritePrivate(filepath.Join(dir, "secret"), secret)))
 	for part, source := range map[string]string{"muster": tree, "tests": filepath.Dir(oldRelease(t))} {
 		require.NoError(t, os.CopyFS(filepath.Join(dir, part), os.DirFS(filepath.Join(source, "deploy", "python", part))))
 	}
-	if binary == oldRelease(t) {
-		joinBeforeOnStop(t, filepath.Join(dir, "tests", "test_members.py"))
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, python, append([]string{"-m", "unittest"}, tests...)...)
+	cmd := exec.CommandContext(ctx, python, append([]string{"-m", "unittest"}, releasedPythonTests...)...)
 	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = dir, local.Attributes(), time.Second
 	cmd.Env = append(os.Environ(), "PYTHONPATH="+dir+":"+filepath.Join(dir, "tests"), "XDG_CONFIG_HOME="+dir,
 		"TEST_MUSTER="+binary, "TEST_SERVERS="+c.Addresses())
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	require.Contains(t, string(out), fmt.Sprintf("Ran %d tests", len(tests)))
-}
-
-// joinBeforeOnStop swaps two calls in the program of test_progress_and_drain, and leaves its
-// assertions alone. Python runs exit handlers in reverse order. So with on_stop first, a package up
-// to v1.3.0 reports the stop while the callback still saves, whatever the servers are. The package
-// of this tree must pass the test as it was released.
-func joinBeforeOnStop(t *testing.T, path string) {
-	const onStop, join = "muster.on_stop(save)\n", "if muster.rank():\n    muster.join()\n"
-	source, err := os.ReadFile(path)
-	require.NoError(t, err)
-	require.Contains(t, string(source), onStop+join)
-	swapped := strings.Replace(string(source), onStop+join, join+onStop, 1)
-	require.NoError(t, os.WriteFile(path, []byte(swapped), 0o600))
+	require.Contains(t, string(out), fmt.Sprintf("Ran %d tests", len(releasedPythonTests)))
 }

@@ -8,14 +8,14 @@ import (
 	"muster/cmd/testing/need"
 )
 
-// TestUpgrade_ClusterLog: servers of the release cannot show their log, but their files can be
-// read. Upgraded servers show it under the old rules too.
+// TestUpgrade_ClusterLog: this binary shows the log of the release from its servers, from their
+// files, and after their upgrade.
 func TestUpgrade_ClusterLog(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	c := releasedCluster(t)
 	c.succeeds("world", "create", "early", "--procs", "1")
-	c.refuses("the servers are too old for this command", "cluster", "log")
+	require.Regexp(t, `upsert-world +early`, c.succeeds("cluster", "log"))
 	c.RequireConverged()
 	s := c.follower()
 	require.Zero(t, s.Stop())

@@ -4,10 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,6 +17,7 @@ import (
 	"muster/cmd/testing/need"
 	"muster/fsm"
 	"muster/transport/client"
+	"muster/transport/version"
 )
 
 // restartWith is one step of runbooks/upgrade.md.
@@ -54,52 +53,53 @@ func oldRelease(t *testing.T) string {
 	return old
 }
 
-// releasedCluster starts three servers of the release. A busy machine must cause neither an
-// expiry nor an election, which could move the rules.
-func releasedCluster(t *testing.T) *Cluster {
-	old := oldRelease(t)
-	flags := slices.Concat(settings, []string{"--election-timeout", "2s", "--lease", "10s", "--snapshot-bytes", "2000"})
-	c := planned(t, client.Config{}, cluster.Plan{Size: 3, Flags: flags})
+// releasedCluster starts three servers of the release.
+func releasedCluster(t *testing.T) *Cluster { return clusterOf(t, oldRelease(t), 3) }
+
+// clusterOf starts the servers of a binary. A busy machine must cause neither an expiry nor an
+// election, which could move the rules.
+func clusterOf(t *testing.T, binary string, size int, flags ...string) *Cluster {
+	flags = slices.Concat(settings, []string{"--election-timeout", "2s", "--lease", "10s", "--snapshot-bytes", "2000"}, flags)
+	c := planned(t, client.Config{}, cluster.Plan{Size: size, Flags: flags})
 	for _, s := range c.Servers {
-		s.binary = old
+		s.binary = binary
 	}
 	return c.startAll()
 }
 
-// clusterOfVersion1 is releasedCluster for tests of the step from rules of version 1.
-func clusterOfVersion1(t *testing.T) *Cluster {
-	if hasJobs(t) {
-		t.Skip("it needs a release of version 1: make test-upgrade FROM=v1.0.0")
+// releasedServer starts one server of a binary, and uses the command line of that binary too. So it
+// suits a release of any age.
+func releasedServer(t *testing.T, binary string, flags ...string) *Cluster {
+	c := clusterOf(t, binary, 1, append([]string{quickElections}, flags...)...)
+	c.commandLine = binary
+	return c
+}
+
+// upgradeAtOnce stops all servers, and starts them with this binary. From then on, the cluster uses
+// the command line of this binary.
+func (c *Cluster) upgradeAtOnce() {
+	c.t.Helper()
+	for _, s := range c.Servers {
+		require.Zero(c.t, s.Stop())
+		s.binary = Binary(c.t)
 	}
-	return releasedCluster(t)
+	c.commandLine = ""
+	c.startAll()
+	c.Eventually("rules under which this binary serves", func() bool { return c.rulesInForce() >= version.Oldest })
 }
 
-// clusterBeforeVersion3 is releasedCluster for tests of the step to rules of version 3.
-func clusterBeforeVersion3(t *testing.T) *Cluster {
-	if hasVersion3(t) {
-		t.Skip("it needs a release before version 3: make test-upgrade FROM=v1.1.0")
-	}
-	return releasedCluster(t)
-}
-
-// hasVersion3 reports whether the release has SSH, ulimits, resumed commands and all of a poolWork,
-// as all from v1.2.0 on.
-func hasVersion3(t *testing.T) bool {
-	return strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  ssh-config ")
-}
-
-// hasJobs reports whether the release has submit, jobs, teams and uploads, as all from v1.1.0 on.
-func hasJobs(t *testing.T) bool {
-	return strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  submit ")
+func (c *Cluster) awaitNewRules() {
+	c.t.Helper()
+	c.Eventually("the rules of this binary", func() bool { return c.rulesInForce() == fsm.MachineVersion })
 }
 
 // rulesInForce returns the version of the rules.
-func (c *Cluster) rulesInForce() (version uint32) {
+func (c *Cluster) rulesInForce() (rules uint32) {
 	c.Eventually("a status", func() bool {
-		version = c.Status().GetState().GetMachineVersion()
-		return version > 0
+		rules = c.Status().GetState().GetMachineVersion()
+		return rules > 0
 	})
-	return version
+	return rules
 }
 
 // beginNewRules is the last step for servers in runbooks/upgrade.md.
@@ -109,7 +109,7 @@ func (c *Cluster) beginNewRules() {
 		require.Contains(c.t, c.succeeds("cluster", "upgrade-check", "--timeout", "30s"), "begins with the next leader change")
 	}
 	c.succeeds("cluster", "transfer-leader")
-	c.Eventually("the rules of this binary", func() bool { return c.rulesInForce() == fsm.MachineVersion })
+	c.awaitNewRules()
 	c.RequireConverged()
 }
 
@@ -160,22 +160,13 @@ func startGoMember(t *testing.T, c *Cluster, binary, world, rank string, flags .
 	return member
 }
 
-// startTeamWork begins a teamWork with a binary, if the release has jobs. No program of it may
-// restart.
+// startTeamWork begins a teamWork with a binary. No program of it may restart.
 func startTeamWork(t *testing.T, c *Cluster, binary string) (finish func()) {
-	if !hasJobs(t) {
-		return func() {}
-	}
 	w := teamWork{c, t, "vision", t.TempDir()}
 	w.begin(binary)
 	before := w.answers()
 	return func() {
 		c.awaitSession("vision-rl-trainer-0")
-		// Servers of older rules do not say how a task has failed. Ours must know that of theirs, too.
-		if c.rulesInForce() >= 5 {
-			tasks := before["job get TEAM-sweep --tasks"].(map[string]any)["tasks"].([]any)
-			tasks[1].(map[string]any)["failure"] = "FAILURE_EXIT"
-		}
 		w.requireWhole(before)
 		require.Equal(t, "0.25", w.member(binary, "exec TEAM-rl-trainer-0", "--", "printenv", "RATE"))
 		w.release()
@@ -213,8 +204,8 @@ func TestUpgrade_FromTheLastRelease(t *testing.T) {
 	rules := c.rulesInForce()
 	require.Contains(t, c.succeeds("cluster", "upgrade-check", "--timeout", "30s"), "Next: upgrade n")
 	c.roll(Binary(t))
-	version := strings.TrimSuffix(strings.Fields(c.must("version"))[1], ",")
-	require.Contains(t, c.succeeds("cluster", "upgrade-check", "--timeout", "30s"), "All run "+version)
+	number := strings.TrimSuffix(strings.Fields(c.must("version"))[1], ",")
+	require.Contains(t, c.succeeds("cluster", "upgrade-check", "--timeout", "30s"), "All run "+number)
 	agent.reload(Binary(t))
 	require.Equal(t, rules, c.rulesInForce())
 	agent.reload(old)
@@ -230,7 +221,7 @@ func TestUpgrade_RulesMove(t *testing.T) {
 	old, c := oldRelease(t), releasedCluster(t)
 	rules := c.rulesInForce()
 	if rules == fsm.MachineVersion {
-		t.Skip("the release has the rules of this binary: make test-upgrade FROM=AN-EARLIER-RELEASE")
+		t.Skip("the release has the rules of this binary; see \"How to change a rule\" in fsm/doc.go")
 	}
 	agent := startInstalledAgent(t, c, old, "machine-a", teamHost...)
 	finish := startWork(t, c)
@@ -251,59 +242,4 @@ func TestUpgrade_RulesMove(t *testing.T) {
 	s.Start()
 	agent.reload(Binary(t))
 	finish()
-}
-
-// TestUpgrade_NewAgentTakesOverOldKeepers: the programs keep their process ids and their output,
-// get signals, and end with their exit codes.
-func TestUpgrade_NewAgentTakesOverOldKeepers(t *testing.T) {
-	need.RealTime(t)
-	t.Parallel()
-	old := oldRelease(t)
-	const script = `trap 'echo signal in $$' USR1; trap 'echo stopped in $$; exit' TERM
-echo started as $$; echo $PPID $$ >$DIR/pids
-until [ -e $DIR/end ]; do sleep 0.1; done; echo failed in $$; exit 17`
-	for _, way := range []string{"reload", "crash"} {
-		t.Run(way, func(t *testing.T) {
-			t.Parallel()
-			c := OneServer(t, "--lease", "10s")
-			agent := startInstalledAgent(t, c, old, "machine-a", "--slots", "4")
-			dirs, ids := map[string]string{}, map[string][]int{}
-			for _, world := range []string{"stopped", "later", "meanwhile"} {
-				dirs[world] = c.create(t, world, 1, script, "--grace", "20s")
-				c.wait(t, 0, world, "live")
-				ids[world] = pids(t, c, dirs[world], 2)
-			}
-			if way == "reload" {
-				touch(t, dirs["meanwhile"], "end")
-				agent.reload(Binary(t))
-			} else {
-				agent.Kill()
-				touch(t, dirs["meanwhile"], "end")
-				requireGone(t, c, ids["meanwhile"][1:])
-				agent.install(Binary(t))
-				agent.Again()
-				c.joined(agent.Program)
-			}
-			c.awaitSession("later")
-			output := func(world string) string {
-				return strings.ReplaceAll(c.must("logs", world+"/0"), strconv.Itoa(ids[world][1]), "PID")
-			}
-			for _, world := range []string{"stopped", "later"} {
-				require.True(t, alive(ids[world][0]), "the old keeper has ended")
-				c.succeeds("world", "signal", world, "USR1")
-				c.Eventually("the signal", func() bool { return strings.Contains(output(world), "signal") })
-			}
-			c.succeeds("world", "stop", "stopped", "--wait", "--timeout", "30s")
-			require.Equal(t, "started as PID\nsignal in PID\nstopped in PID", output("stopped"))
-			touch(t, dirs["later"], "end")
-			for world, want := range map[string]string{"later": "signal in PID\nfailed in PID", "meanwhile": "failed in PID"} {
-				require.Contains(t, c.wait(t, 1, world, "completed"), "exited with code 17")
-				require.Equal(t, "started as PID\n"+want, output(world))
-			}
-			c.create(t, "next", 4, "true")
-			c.wait(t, 0, "next", "completed")
-			require.Zero(t, agent.Stop())
-			requireGone(t, c, slices.Concat(ids["stopped"], ids["later"], ids["meanwhile"]))
-		})
-	}
 }
