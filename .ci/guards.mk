@@ -1,11 +1,15 @@
 APIDIFF := $(TOOLS)/apidiff
+TEST_COMPAT = MUSTER_REAL_TIME=1 MUSTER_COMPAT_TOOLS='$(TOOLS)' go test -vet=off -count=1 -parallel 4 -timeout 20m ./cmd/testing/compat
 
-.PHONY: check-compat freeze-surface
+.PHONY: check-compat check-planted freeze-surface
 
-check-compat: build $(BUF) $(APIDIFF) ## check that nothing of a release has vanished, and that each guard finds a planted break
-	MUSTER_REAL_TIME=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' MUSTER_COMPAT_TOOLS='$(TOOLS)' go test -vet=off -count=1 -parallel 4 -timeout 20m ./cmd/testing/compat
+check-compat: build $(BUF) $(APIDIFF) ## check that nothing that a release has promised has vanished
+	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_COMPAT) -run '^Test(Compatible|NothingVanishes)$$'
 
-freeze-surface: ## write the lists of the new release RELEASE, such as v1.3.0, for check-compat
+check-planted: $(BUF) $(APIDIFF) ## check that each guard of check-compat finds its planted breaks
+	$(TEST_COMPAT) -run '^TestPlantedBreaks$$'
+
+freeze-surface: ## write the lists of the new release RELEASE, such as v1.7.0, for check-compat
 	@$(NEED_RELEASE)
 	MUSTER_REAL_TIME=1 go test -vet=off -count=1 -timeout 20m -run '^TestFreeze$$' ./cmd/testing/compat -freeze $(RELEASE_COMMIT)
 

@@ -1,13 +1,20 @@
-// Package compat checks that a program written against a release works with this tree. It contains
-// only tests. "make check-compat" runs all of them, and "make test-real" runs TestNothingVanishes.
+// Package compat checks that a program which follows the user docs of a release works with this
+// tree. That holds for v1.6.0 and all later releases. The package contains only tests:
+//
+//	TestCompatible       make check-compat   compares the protocol and the Go names
+//	TestNothingVanishes  make check-compat   compares the binary and the Python package with lists
+//	TestPlantedBreaks    make check-planted  checks those two
 //
 // # Comparisons
 //
 // TestCompatible takes the tree of each release from the git history, and runs two tools:
 //
 //	protocol  buf breaking on proto/, for calls and stored records: wire, JSON names, generated code
-//	go        apidiff on every importable package outside cmd and deploy, which it finds by itself,
-//	          and on cmd/mustertest; go_names_test.go has the few differences that break no promise
+//	go        apidiff on transport/client, cmd/mustertest, proto/muster/v1 with its gRPC package,
+//	          fsm/id and image.Pin
+//
+// All other Go names change freely. A promised name may be removed if each release that has it
+// marks it as deprecated.
 //
 // # Lists
 //
@@ -16,7 +23,7 @@
 // addition needs no entry. No entry depends on a Go package or name below cmd/.
 //
 //	commands    each command and alias, with the names, shorthands and types of its flags;
-//	            a hidden command or flag counts while the binary accepts it
+//	            one that a release has shown may be hidden later, while the binary accepts it
 //	options     the keys of a server's file, its MUSTER_ variables, and the cluster's settings
 //	json        the paths and types of keys in -o json, in webhooks, and in answers to logins;
 //	            the headers of webhooks, and the columns of -o csv
@@ -29,6 +36,8 @@
 //	python      public names, bases and members of classes, parameters with their positions and
 //	            defaults, and the variables that the package reads; the settings of the launcher
 //	            for Hydra
+//
+// # Planted breaks
 //
 // TestPlantedBreaks builds a copy of the tree with breaks of each kind and some compatible changes.
 // Each guard must name its breaks, and nothing else.
@@ -55,7 +64,7 @@
 // First extend the guards that cannot find additions by themselves. A new command that prints JSON
 // needs a step in json_test.go. A new exit code, path of HTTP or variable that Muster reads needs a
 // case in its guard, and a new key of job files a new file in testdata/jobs. A new option of
-// Slurm's commands needs a word in slurm_test.go.
+// Slurm's commands needs a word in slurm_test.go. Then add plants for what only the new release has.
 //
 // A step must give the same keys on each run and machine, since a list never changes.
 // deploy/docs/internals/checklists.md has the other steps of a release.

@@ -11,62 +11,63 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// unpromisedDirs are the directories at the top of a tree whose packages may change.
-var unpromisedDirs = []string{"cmd", "deploy"}
+// promisedPackages are the packages all of whose exported names are promised.
+var promisedPackages = []string{testCluster, "fsm/id", "proto/muster/v1", "proto/muster/v1/musterv1grpc", "transport/client"}
 
-// testCluster is promised although it is in cmd. It must be there to import cmd/internal/node.
+// promisedNames are promised although the rest of their package is not: image.Pin, with its result.
+var promisedNames = []string{"transport/image.Pin", "transport/image.Pinned"}
+
+// testCluster is the only promised package in cmd. It must be there to import cmd/internal/node.
 const testCluster = "cmd/mustertest"
 
-// raisedVersion matches the report of a constant whose meaning is "the newest version".
-var raisedVersion = regexp.MustCompile(`^\./(fsm\.MachineVersion|transport/version\.Current): value changed from \d+ to \d+$`)
+// unpromisedDirs are the directories at the top of a tree that apidiff need not read.
+var unpromisedDirs = []string{"cmd", "deploy"}
 
-// newCall matches the report of a new method in a client that protoc generates. Each new call of
-// the API causes one.
-var newCall = regexp.MustCompile(`^\./proto/muster/v1/musterv1grpc\.\w+ServiceClient\.\w+: added$`)
+var (
+	// changedName matches a report such as "./fsm/id.(*Proc).Rank: removed", without its "(*" and ")".
+	changedName = regexp.MustCompile(`^\./([\w/]+)\.(\w+)((?:\.\w+)*).*?: (.*)$`)
+	// removedPackage matches the report of a package that has vanished.
+	removedPackage = regexp.MustCompile(`^package muster/(\S+): removed$`)
+	// newCall matches the report of a new method in a client that protoc generates. Each new call of
+	// the API causes one.
+	newCall = regexp.MustCompile(`^\./proto/muster/v1/musterv1grpc\.\w+ServiceClient\.\w+: added$`)
+)
 
-// conflicts has the reports in which two releases contradict each other, so that no tree can suit
-// both. The later release wins, and the comparison with it still holds these names. The list is
-// closed: a later release cannot add a conflict, since it has passed this guard.
-var conflicts = []string{
-	// v1.1.0 differs from v1.0.0.
-	"./system.Keys.OpenEnvironment: added",
-	"./system.Sessions.SendNotices: added",
-	"./system/webhook.New: changed from func(Source, net/http.RoundTripper, *Counts, github.com/hashicorp/go-hclog.Logger) *Notifier " +
-		"to func(Source, Poster, *Counts, github.com/hashicorp/go-hclog.Logger) *Notifier",
-	"./transport/server.(*Server).AuthorizeMetrics: changed from func(*muster/transport/mux.Remote, string) *muster/proto/muster/v1.Refusal " +
-		"to func(context.Context, *muster/transport/mux.Remote, string) *muster/proto/muster/v1.Refusal",
-	"./transport/server.Node.Replayed: removed",
-	"./transport/server.Sessions.Execs: added",
-	"./transport/server.Sessions.Usage: added",
-	// v1.2.0 differs from v1.1.0.
-	`./proto/earlier.Release: value changed from "5adcc2c" to "v0.1.0"`,
-	"./system.Sessions.Usage: added",
-	"./transport/server.Node.Problem: added",
+// isBreak reports whether a change that apidiff calls incompatible breaks the promise. deprecated
+// is the result of deprecatedNames for the release. A report of an unknown form counts as a break.
+func isBreak(change string, deprecated map[string]bool) bool {
+	if m := removedPackage.FindStringSubmatch(change); m != nil {
+		hasPromisedName := slices.ContainsFunc(promisedNames, func(name string) bool { return strings.HasPrefix(name, m[1]+".") })
+		return hasPromisedName || slices.Contains(promisedPackages, m[1])
+	}
+	m := changedName.FindStringSubmatch(strings.NewReplacer("(*", "", ").", ".").Replace(change))
+	if m == nil {
+		return true
+	}
+	pkg, name, member, what := m[1], m[1]+"."+m[2], m[3], m[4]
+	isPromised := slices.Contains(promisedPackages, pkg) || slices.Contains(promisedNames, name)
+	mayGo := what == "removed" && deprecated[name+member]
+	return isPromised && !mayGo && !newCall.MatchString(change)
 }
 
-// isBreak reports whether a change that apidiff calls incompatible breaks the promise.
-func isBreak(change string) bool {
-	return !raisedVersion.MatchString(change) && !newCall.MatchString(change) && !slices.Contains(conflicts, change)
-}
-
-// exportGo writes the API of all promised packages of a tree to a file.
+// exportGo writes the API of the promisedPart of a tree to a file.
 func exportGo(t *testing.T, tree, file string) {
 	tool(t, promisedPart(t, tree), filepath.Join(toolsDir(t), "apidiff"), "-m", "-w", file, "muster")
 }
 
 // goChanges reads the output of apidiff, which exits with 0 whatever it finds.
-func goChanges(t *testing.T, oldFile, newFile string) (changes []string) {
-	apidiff := filepath.Join(toolsDir(t), "apidiff")
-	for _, line := range lines(tool(t, ".", apidiff, "-m", "-incompatible", oldFile, newFile)) {
-		if change := strings.TrimPrefix(line, "- "); isBreak(change) {
+func goChanges(t *testing.T, released, current api) (changes []string) {
+	apidiff, deprecated := filepath.Join(toolsDir(t), "apidiff"), deprecatedNames(t, released.tree)
+	for _, line := range lines(tool(t, ".", apidiff, "-m", "-incompatible", released.file, current.file)) {
+		if change := strings.TrimPrefix(line, "- "); isBreak(change, deprecated) {
 			changes = append(changes, change)
 		}
 	}
 	return changes
 }
 
-// promisedPart returns a copy of a module without unpromisedDirs, so that apidiff finds the
-// promised packages by itself. apidiff skips those below a directory "internal".
+// promisedPart returns a copy of a module without unpromisedDirs, but with testCluster. apidiff
+// checks the types of all packages in a module, which is slow.
 func promisedPart(t *testing.T, tree string) string {
 	dir := t.TempDir()
 	entries, err := os.ReadDir(tree)
@@ -78,9 +79,7 @@ func promisedPart(t *testing.T, tree string) string {
 			tool(t, tree, "cp", "-R", name, dir)
 		}
 	}
-	if _, err := os.Stat(filepath.Join(tree, testCluster)); err == nil { // Older releases lack it.
-		copyWithImports(t, tree, testCluster, dir)
-	}
+	copyWithImports(t, tree, testCluster, dir)
 	return dir
 }
 
@@ -104,4 +103,27 @@ func TestPromisedPart_HasOnlyTheTestClusterOfCmd(t *testing.T) {
 		return strings.Contains(pkg, "/internal/")
 	})
 	require.Equal(t, []string{"muster/" + testCluster}, importable)
+}
+
+func TestIsBreak(t *testing.T) {
+	deprecated := map[string]bool{"transport/client.Member.AwaitTold": true, "fsm/id.HostID": true}
+	for change, want := range map[string]bool{
+		"./transport/client.New: removed":                                  true,
+		"./transport/client.(*Member).Leave: removed":                      true,
+		"./transport/client.(*Member).AwaitTold: removed":                  false,
+		"./transport/client.(*Member).AwaitTold: changed from a to b":      true,
+		"./fsm/id.HostID: removed":                                         false,
+		"./fsm.Limit.IsAmount: removed":                                    false,
+		"./transport/image.Pin: removed":                                   true,
+		"./transport/image.Pinned.Apply: removed":                          true,
+		"./transport/image.ParseMount: removed":                            false,
+		"./proto/muster/v1/musterv1grpc.JobServiceClient.FindJob: added":   false,
+		"./proto/muster/v1/musterv1grpc.JobServiceClient.FindJob: removed": true,
+		"package muster/fsm/id: removed":                                   true,
+		"package muster/transport/image: removed":                          true,
+		"package muster/fsm: removed":                                      false,
+		"a new kind of report":                                             true,
+	} {
+		require.Equal(t, want, isBreak(change, deprecated), change)
+	}
 }

@@ -12,13 +12,16 @@ import (
 // releasesDir has a directory of lists for each release, named by its commit.
 const releasesDir = "testdata/releases"
 
+// firstRelease is v1.6.0. Programs that were written for earlier releases have no promise.
+const firstRelease = "1860866f"
+
 func releases(t *testing.T) (names []string) {
 	entries, err := os.ReadDir(releasesDir)
 	require.NoError(t, err)
 	for _, entry := range entries {
 		names = append(names, entry.Name())
 	}
-	require.Contains(t, names, "72d4c91", "the lists of a release are never deleted")
+	require.Contains(t, names, firstRelease, "the lists of a release are never deleted")
 	return names
 }
 

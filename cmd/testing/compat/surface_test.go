@@ -47,25 +47,13 @@ var guards = []guard{
 
 func (g guard) file(release string) string { return filepath.Join(releasesDir, release, g.name+".txt") }
 
-// corrected has the right result for a released entry that was wrong. The guard requires that one
-// instead. Each must be named in the release notes.
-var corrected = map[string]string{
-	"srun: it is in no job: 1": "srun: it is in no job: 0", // as under Slurm, it gets one and runs its program
-}
-
-// list returns the entries of a release, as corrected. One that is older than the guard has none.
+// list returns the entries of a release. One that is older than the guard has none.
 func (g guard) list(t *testing.T, release string) []string {
 	text, err := os.ReadFile(g.file(release))
 	if !errors.Is(err, fs.ErrNotExist) {
 		require.NoError(t, err)
 	}
-	entries := lines(string(text))
-	for i, entry := range entries {
-		if right, isCorrected := corrected[entry]; isCorrected {
-			entries[i] = right
-		}
-	}
-	return entries
+	return lines(string(text))
 }
 
 // released returns the entries of all releases.
@@ -103,7 +91,8 @@ func TestNothingVanishes(t *testing.T) {
 	}
 }
 
-// TestFreeze writes the lists of a new release from its own tree.
+// TestFreeze writes the lists of a new release from its own tree. The guards do not get the entries
+// of earlier releases, so the lists have nothing that the release hides.
 func TestFreeze(t *testing.T) {
 	if *freeze == "" {
 		t.Skip("only for a new release: run make freeze-surface RELEASE=NUMBER")
@@ -115,7 +104,7 @@ func TestFreeze(t *testing.T) {
 			if _, err := os.Stat(g.file(*freeze)); err == nil {
 				t.Skipf("%s exists, and is never made again", g.file(*freeze))
 			}
-			entries := slices.Sorted(maps.Keys(g.observe(t, p, g.released(t))))
+			entries := slices.Sorted(maps.Keys(g.observe(t, p, nil)))
 			require.False(t, t.Failed(), "the list would be incomplete")
 			require.NoError(t, os.MkdirAll(filepath.Dir(g.file(*freeze)), 0o777))
 			require.NoError(t, os.WriteFile(g.file(*freeze), []byte(strings.Join(entries, "\n")+"\n"), 0o666))

@@ -15,7 +15,7 @@
 //	outside_test.go      no path leaves the tree
 //	pages_test.go        the files and functions that pages name exist
 //	paths_test.go        agents and keepers reach the paths of users through one package
-//	promised_test.go     a new package is internal, unless it is meant for users
+//	promised_test.go     the users' docs import only packages whose names are promised
 //	prose_test.go        comments and pages are in plain English
 //	proto_test.go        no stored message has a map
 //	purity_test.go       the state machine is deterministic

@@ -1,57 +1,53 @@
 package lint
 
 import (
+	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
-// forUsers are the packages that other modules can import. In cmd and deploy, only those listed
-// here count.
-// Each release promises all their exported names, so add only a package that is meant for users.
+// forUsers are the packages with promised names. cmd/testing/compat/go_names_test.go compares those
+// names with the releases, so a new package belongs there too.
 var forUsers = []string{
-	"cmd/mustertest",
-	"fsm", "fsm/fsmtest", "fsm/id",
-	"proto/earlier", "proto/muster/v1", "proto/muster/v1/musterv1grpc",
-	"raftnode", "raftnode/peers", "raftnode/raftnodetest", "raftnode/storage",
-	"system", "system/archives", "system/clock", "system/deliver", "system/execs", "system/forecasttest", "system/health", "system/migrate",
-	"system/output", "system/output/bounds", "system/pmi", "system/route", "system/scheduler", "system/share", "system/webhook",
-	"transport/archive", "transport/client", "transport/environ", "transport/form", "transport/input", "transport/mux",
-	"transport/rpcstatus", "transport/server", "transport/session", "transport/smallfile", "transport/tlsconf",
-	"transport/tlsconf/tlsconftest", "transport/version", "transport/image", "transport/loginsocket",
+	"cmd/mustertest", "fsm/id", "proto/muster/v1", "proto/muster/v1/musterv1grpc", "transport/client", "transport/image",
 }
 
-// isPromised reports whether the next release would promise the exported names of a package.
-func isPromised(pkg string) bool {
-	isInternal := slices.Contains(strings.Split(pkg, "/"), "internal")
-	if match("cmd/mustertest/**", pkg) {
-		return !isInternal
-	}
-	return !isInternal && !match("cmd/**", pkg) && !match("deploy/**", pkg)
-}
+var importOfMuster = regexp.MustCompile(`"muster/([a-z0-9/]+)"`)
 
-// TestPackages_AreInternalOrForUsers: no package becomes a promise by accident.
-func TestPackages_AreInternalOrForUsers(t *testing.T) {
-	all := packages(t)
-	for _, pkg := range all {
-		if isPromised(pkg) && !slices.Contains(forUsers, pkg) {
-			t.Errorf("the next release would promise all names of %s; move it below a directory named internal, "+
-				"or add it to forUsers in cmd/testing/lint/promised_test.go", pkg)
+// unpromisedImports lists the imports in the users' pages and examples that are not in forUsers.
+func unpromisedImports(files map[string]string) (found []string) {
+	for name, text := range files {
+		isPage := name == "README.md" || (match("deploy/docs/**", name) && !match("deploy/docs/internals/**", name))
+		isExample := match("deploy/**", name) && path.Ext(name) == ".go" && !strings.HasSuffix(name, "_test.go")
+		if !isPage && !isExample {
+			continue
+		}
+		for _, m := range importOfMuster.FindAllStringSubmatch(text, -1) {
+			if !slices.Contains(forUsers, m[1]) {
+				found = append(found, name+": "+m[1])
+			}
 		}
 	}
-	for _, pkg := range forUsers {
-		assert.True(t, slices.Contains(all, pkg), "users import %s; restore it, and mark it as deprecated", pkg)
-	}
+	slices.Sort(found)
+	return found
 }
 
-func TestPackages_AreInternalOrForUsers_Snippets(t *testing.T) {
-	for pkg, want := range map[string]bool{
-		"system/new": true, "new": true, ".": true, "system/internals": true, "cmdline": true, "system/cmd": true,
-		"internal/new": false, "system/internal": false, "system/internal/new": false, "cmd/new": false, "deploy/new": false,
-		"cmd/mustertest": true, "cmd/mustertest/new": true, "cmd/mustertest/internal/new": false,
-	} {
-		assert.Equal(t, want, isPromised(pkg), pkg)
-	}
+// TestPages_ImportOnlyPromisedPackages: whatever the users' docs show must keep working, so an
+// example must not promise a package by accident.
+func TestPages_ImportOnlyPromisedPackages(t *testing.T) {
+	assert.Empty(t, unpromisedImports(textFiles(t)), "use another package, or add it to forUsers in cmd/testing/lint/promised_test.go")
+	assert.Subset(t, packages(t), forUsers, "users import these packages; restore them")
+}
+
+func TestPages_ImportOnlyPromisedPackages_Snippets(t *testing.T) {
+	const good, bad = `import "muster/transport/client"`, `import "muster/fsm"`
+	require.Equal(t, []string{"README.md: fsm", "deploy/docs/guides/a.md: fsm", "deploy/member/main.go: fsm"}, unpromisedImports(map[string]string{
+		"README.md": bad, "deploy/docs/guides/a.md": bad, "deploy/member/main.go": bad,
+		"deploy/docs/guides/b.md": good, "deploy/docs/internals/c.md": bad, "deploy/a_test.go": bad, "system/a.go": bad,
+	}))
 }
