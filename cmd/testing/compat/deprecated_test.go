@@ -17,8 +17,8 @@ import (
 
 var deprecation = regexp.MustCompile(`(?m)^Deprecated: `)
 
-// deprecatedNames returns the exported names that the promisedPackages of a tree mark as deprecated,
-// such as "fsm/id.HostID" and "transport/client.Config.Logger".
+// deprecatedNames returns the exported names that the promisedPackages of a tree mark as
+// deprecated, such as "fsm/id.HostID" and "transport/client.Config.Logger".
 func deprecatedNames(t *testing.T, tree string) map[string]bool {
 	found := map[string]bool{}
 	for _, pkg := range promisedPackages {

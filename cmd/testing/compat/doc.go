@@ -64,7 +64,8 @@
 // First extend the guards that cannot find additions by themselves. A new command that prints JSON
 // needs a step in json_test.go. A new exit code, path of HTTP or variable that Muster reads needs a
 // case in its guard, and a new key of job files a new file in testdata/jobs. A new option of
-// Slurm's commands needs a word in slurm_test.go. Then add plants for what only the new release has.
+// Slurm's commands needs a word in slurm_test.go. After the freeze, add plants for what only the
+// new release has.
 //
 // A step must give the same keys on each run and machine, since a list never changes.
 // deploy/docs/internals/checklists.md has the other steps of a release.

@@ -18,8 +18,8 @@ import (
 //	muster world create hog --procs 1 --grace 24h --cwd / -- sh -c SCRIPT   # the script is ignoresStops
 const pendingWork = "testdata/pending/fdcbaa64.tar.gz"
 
-// twoRoles notes the attempts of each role below the DIR of its agent. The trainer fails at SIGUSR1,
-// and completes at SIGUSR2.
+// twoRoles notes the attempts of each role below the DIR of its agent. The trainer fails at
+// SIGUSR1, and completes at SIGUSR2.
 const twoRoles = `
 on-failure: restart-job
 primary: trainer

@@ -75,6 +75,9 @@ func releasedServer(t *testing.T, binary string, flags ...string) *Cluster {
 	return c
 }
 
+// leaseForUpgrade lets a host outlast the time in which the upgraded servers refuse its old agent.
+var leaseForUpgrade = []string{"--lease", "1m", "--delivery-timeout", "1m"}
+
 // upgradeAtOnce stops all servers, and starts them with this binary. From then on, the cluster uses
 // the command line of this binary.
 func (c *Cluster) upgradeAtOnce() {

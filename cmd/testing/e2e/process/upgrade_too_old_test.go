@@ -43,7 +43,7 @@ func TestTooOld_ClientsAndAgentsAreRefused(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	old := tooOldRelease(t)
-	c := releasedServer(t, old, "--lease", "1m")
+	c := releasedServer(t, old, leaseForUpgrade...)
 	agent := startInstalledAgent(t, c, old, "a")
 	finish := startJob(t, c)
 	c.upgradeAtOnce()
@@ -80,8 +80,8 @@ func TestTooOld_ServersAreRefused(t *testing.T) {
 	require.Regexp(t, saysWhatToUpgrade, errs)
 }
 
-// TestTooOld_UpgradedServersMoveTheRules: nobody transfers the leadership or restarts a server after
-// the last one has been upgraded. A job runs throughout.
+// TestTooOld_UpgradedServersMoveTheRules: nobody transfers the leadership or restarts a server
+// after the last one has been upgraded. A job runs throughout.
 func TestTooOld_UpgradedServersMoveTheRules(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
@@ -92,7 +92,7 @@ func TestTooOld_UpgradedServersMoveTheRules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := clusterOf(t, old, 3, "--lease", "1m")
+			c := clusterOf(t, old, 3, leaseForUpgrade...)
 			c.commandLine = old
 			agent := startInstalledAgent(t, c, old, "a")
 			finish := startJob(t, c)

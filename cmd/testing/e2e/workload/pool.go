@@ -14,7 +14,8 @@ import (
 // closedReason is the reason of each cordon and drain. The event about it quotes the reason.
 const closedReason = "an owner has closed it"
 
-// configure makes the scheduler impatient enough for a short test. A restore takes the settings back.
+// configure makes the scheduler impatient enough for a short test. A restore takes the settings
+// back.
 func (o *owners) configure(ctx context.Context) {
 	d := dice{o.cfg.random(999)}
 	request := &musterv1.SetRequest{Changes: []*musterv1.SettingChange{

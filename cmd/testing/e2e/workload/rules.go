@@ -12,11 +12,11 @@ import (
 // A cluster may start with the previous version of the rules, and move to the newest one during a
 // run. A gate of the newest version can affect the workload in two ways:
 //
-//   - If it adds a feature, users ask for that feature only once mayBePrevious(time.Now()) is false.
+//   - If it adds a feature, users ask for that feature only once mayBePrevious is false.
 //   - If it fixes a bug, a check tolerates the effect of that bug at the times for which
 //     mayBePrevious is true, since released rules keep their bugs.
 //
-// Delete these conditions when the next version is opened, since every run then starts with the gate.
+// Delete these conditions when the next version is opened. Every run then starts with the gate.
 
 // rulesHistory is what the users know of the cluster's version, which never goes back. The zero
 // value knows nothing. Safe for concurrent use.
