@@ -54,7 +54,7 @@ func TestUpgrade_OldKeepersHangInTheirStart(t *testing.T) {
 	t.Parallel()
 	old := oldRelease(t)
 	dead, isCalled := need.WatchedDeadMount(t)
-	c := releasedServer(t, old, leaseForUpgrade...)
+	c := releasedServer(t, old, longLease...)
 	agent := startInstalledAgent(t, c, old, "a", "--devices", "0", "--check", "true")
 	c.succeeds("world", "create", "stuck", "--procs", "1", "--devices", "1", "--", dead+"/program")
 	c.Eventually("a keeper to wait for the mount", isCalled)

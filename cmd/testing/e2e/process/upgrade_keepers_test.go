@@ -28,7 +28,7 @@ until [ -e $DIR/end ]; do sleep 0.1; done; echo failed in $$; exit 17`
 	for _, way := range []string{"reload", "crash"} {
 		t.Run(way, func(t *testing.T) {
 			t.Parallel()
-			c := releasedServer(t, old, leaseForUpgrade...)
+			c := releasedServer(t, old, longLease...)
 			agent := startInstalledAgent(t, c, old, "machine-a", "--slots", "4")
 			dirs, ids := map[string]string{}, map[string][]int{}
 			for _, world := range []string{"stopped", "later", "meanwhile"} {

@@ -75,9 +75,6 @@ func releasedServer(t *testing.T, binary string, flags ...string) *Cluster {
 	return c
 }
 
-// leaseForUpgrade lets a host outlast the time in which the upgraded servers refuse its old agent.
-var leaseForUpgrade = []string{"--lease", "1m", "--delivery-timeout", "1m"}
-
 // upgradeAtOnce stops all servers, and starts them with this binary. From then on, the cluster uses
 // the command line of this binary.
 func (c *Cluster) upgradeAtOnce() {
@@ -143,10 +140,14 @@ func (a installedAgent) install(binary string) {
 
 // reload is the step for hosts in runbooks/upgrade.md.
 func (a installedAgent) reload(binary string) {
+	a.beginReload(binary)
+	a.c.joined(a.Program)
+}
+
+func (a installedAgent) beginReload(binary string) {
 	a.install(binary)
 	a.from = len(a.Log())
 	a.Signal(syscall.SIGHUP)
-	a.c.joined(a.Program)
 }
 
 // awaitSession waits until the host of a world answers the leader. An agent opens its session after

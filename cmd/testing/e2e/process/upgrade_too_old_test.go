@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,7 +44,7 @@ func TestTooOld_ClientsAndAgentsAreRefused(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	old := tooOldRelease(t)
-	c := releasedServer(t, old, leaseForUpgrade...)
+	c := releasedServer(t, old, longLease...)
 	agent := startInstalledAgent(t, c, old, "a")
 	finish := startJob(t, c)
 	c.upgradeAtOnce()
@@ -52,7 +53,8 @@ func TestTooOld_ClientsAndAgentsAreRefused(t *testing.T) {
 	oldUser.commandLine = old
 	oldUser.requireTooOld("world", "list")
 	oldUser.requireTooOld("submit", "--", "true")
-	c.awaitRefusalOf(agent.Program)
+	// An agent that has joined logs a refusal only once its lease has ended, but a new one at once.
+	c.awaitRefusalOf(startBinary(t, old, "b", "host", "--servers", c.Addresses(), "--machine", "b", "--state-dir", t.TempDir()))
 
 	agent.reload(Binary(t))
 	finish()
@@ -92,7 +94,7 @@ func TestTooOld_UpgradedServersMoveTheRules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := clusterOf(t, old, 3, leaseForUpgrade...)
+			c := clusterOf(t, old, 3, longLease...)
 			c.commandLine = old
 			agent := startInstalledAgent(t, c, old, "a")
 			finish := startJob(t, c)
@@ -103,6 +105,25 @@ func TestTooOld_UpgradedServersMoveTheRules(t *testing.T) {
 			require.Zero(t, agent.Stop())
 		})
 	}
+}
+
+// TestTooOld_AgentsAreReloadedWhileServersAreDown follows runbooks/upgrade.md, whose order spares
+// the agents a refusal.
+func TestTooOld_AgentsAreReloadedWhileServersAreDown(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	old := tooOldRelease(t)
+	c := releasedServer(t, old)
+	agent := startInstalledAgent(t, c, old, "a")
+	finish := startJob(t, c)
+	s := c.Servers[0]
+	require.Zero(t, s.Stop())
+	agent.beginReload(Binary(t))
+	c.Eventually("the new agent", func() bool { return strings.Contains(agent.Log()[agent.from:], "not joined yet") })
+	s.binary, c.commandLine = Binary(t), ""
+	c.startAll().joined(agent.Program)
+	finish()
+	require.Zero(t, agent.Stop())
 }
 
 // upgradeOneByOne upgrades servers that are too old. Before the last step an upgraded server leads,
