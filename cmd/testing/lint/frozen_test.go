@@ -26,6 +26,10 @@ const checksums = "3fba86d49b0cc052e8689ce05d18daea88e383c5aa6e54bcc35ec0ec21b68
 	"229a824d019942c209516a729cc22a79c93f9f1ae8ed3ab272832151f9d7e224  " + formats + "/53644872.sha256\n" +
 	"807261ca70963838f58567ab235c09977aa4e051a3902f478e419475a06cddfa  " + formats + "/1860866f.sha256\n"
 
+// laterChecksums is the same for the files that earlier releases wrote after they were frozen, such
+// as the golden logs for the old paths of gates.
+const laterChecksums = "6436b4c2f6e4f716cc6388c939562c92ecf8f8619b20d608082814d40bb39dee  " + formats + "/later.sha256\n"
+
 // moved maps the paths in the lists of checksums to today's, since the lists never change.
 var moved = strings.NewReplacer(
 	"cmd/muster/clustertest/process/", "cmd/testing/e2e/process/",
@@ -52,7 +56,7 @@ func thawed(tree fs.FS, list string) (files []string) {
 // TestReleases_FilesAreFrozen: the archives and golden files of a release show what it has written,
 // so a new binary must never write them again.
 func TestReleases_FilesAreFrozen(t *testing.T) {
-	tree, frozen := os.DirFS(root), checksums
+	tree, frozen := os.DirFS(root), checksums+laterChecksums
 	lists, _ := fs.Glob(tree, formats+"/*.sha256")
 	for _, name := range lists {
 		list, err := fs.ReadFile(tree, name)
