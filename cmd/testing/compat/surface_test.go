@@ -47,13 +47,19 @@ var guards = []guard{
 
 func (g guard) file(release string) string { return filepath.Join(releasesDir, release, g.name+".txt") }
 
-// list returns the entries of a release. One that is older than the guard has none.
+// withdrawn has the released entries that no manual has shown, and that served only releases which
+// are no longer supported. The changelog must name each.
+var withdrawn = surface{
+	"requeue.yaml: .keepJobRestart = true": true, // it told the SDK how to treat servers of v1.1.0
+}
+
+// list returns the promised entries of a release. One that is older than the guard has none.
 func (g guard) list(t *testing.T, release string) []string {
 	text, err := os.ReadFile(g.file(release))
 	if !errors.Is(err, fs.ErrNotExist) {
 		require.NoError(t, err)
 	}
-	return lines(string(text))
+	return slices.DeleteFunc(lines(string(text)), func(entry string) bool { return withdrawn[entry] })
 }
 
 // released returns the entries of all releases.
