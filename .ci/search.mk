@@ -59,7 +59,7 @@ disk-search: ## search for writes that damaged files lose, with both log stores,
 disk-mutants: ## check that the disk search catches each missing check of the files: half an hour
 	cd raftnode && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestDiskMutants_AreCaught' $(SEARCH)
 
-check-gates: ## check that a golden log depends on each use of a released gate: two minutes
+check-gates: ## check that golden logs hold the new and the old path of each released gate
 	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestGates_' ./fsm
 
 histories: ## test HISTORIES (10,000) random histories of 200 log entries

@@ -171,7 +171,7 @@ type ExecStart struct {
 	// Present: the call continues one that has broken, and repeats its other fields.
 	Resume *ExecResume `protobuf:"bytes,301,opt,name=resume,proto3" json:"resume,omitempty"`
 	// Not empty: commands that can resume wait for their caller as long as this lease lasts, instead
-	// of a minute. See JobService.Attend. Older rules and older hosts ignore it.
+	// of a minute. See JobService.Attend.
 	Lease         []byte `protobuf:"bytes,9,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

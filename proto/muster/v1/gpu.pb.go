@@ -206,7 +206,7 @@ type GPU struct {
 	Split bool `protobuf:"varint,401,opt,name=split,proto3" json:"split,omitempty"`
 	// Reports only: what the host remembers of its faults; absent if it has had none.
 	Memory *GPUMemory `protobuf:"bytes,402,opt,name=memory,proto3" json:"memory,omitempty"`
-	// Its position in the machine; absent if unknown. SDKs leave it out under older rules.
+	// Its position in the machine; absent if unknown.
 	Locality      *GPULocality `protobuf:"bytes,600,opt,name=locality,proto3" json:"locality,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

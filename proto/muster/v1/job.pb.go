@@ -251,7 +251,7 @@ type RoleSpec struct {
 	// was created under rules 2, every restart counts for every role.
 	JobRestarts uint32 `protobuf:"varint,7,opt,name=job_restarts,json=jobRestarts,proto3" json:"job_restarts,omitempty"`
 	// Pauses, window and exit codes for those restarts; `ranks` and `max_restarts` are ignored.
-	// Absent = those of `world`, or else pauses of 1s to 5m. SDKs leave it out under older rules.
+	// Absent = those of `world`, or else pauses of 1s to 5m.
 	JobRestart    *RestartPolicy `protobuf:"bytes,320,opt,name=job_restart,json=jobRestart,proto3" json:"job_restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -560,7 +560,7 @@ type SubmitJobRequest struct {
 	ReplaceEnded bool `protobuf:"varint,3,opt,name=replace_ended,json=replaceEnded,proto3" json:"replace_ended,omitempty"`
 	// As UpsertWorldRequest.after_number.
 	AfterNumber *string `protobuf:"bytes,350,opt,name=after_number,json=afterNumber,proto3,oneof" json:"after_number,omitempty"`
-	// The user has asked for RoleSpec.job_restart, so SDKs keep it, and older rules refuse the job.
+	// It has no effect.
 	KeepJobRestart bool `protobuf:"varint,351,opt,name=keep_job_restart,json=keepJobRestart,proto3" json:"keep_job_restart,omitempty"`
 	// As UpsertWorldRequest.number_if_taken. The first role gets the label.
 	NumberIfTaken bool `protobuf:"varint,510,opt,name=number_if_taken,json=numberIfTaken,proto3" json:"number_if_taken,omitempty"`

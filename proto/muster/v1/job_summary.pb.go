@@ -793,7 +793,7 @@ type ListJobsRequest struct {
 	// Also ask for JobSummary.forecast. The leader computes forecasts only on request.
 	Forecast bool `protobuf:"varint,720,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	// Also the jobs of other teams, redacted, if Settings.visibility is "pool". They meet no
-	// condition on labels, names or trouble. SDKs leave the field out under older rules.
+	// condition on labels, names or trouble.
 	WithPool      bool `protobuf:"varint,740,opt,name=with_pool,json=withPool,proto3" json:"with_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

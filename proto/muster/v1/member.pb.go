@@ -143,7 +143,7 @@ type JoinRequest struct {
 	// on the same machine. That host takes the new name, and keeps its ranks.
 	Rename bool `protobuf:"varint,225,opt,name=rename,proto3" json:"rename,omitempty"`
 	// Hosts only: the number of GPUs that the previous agent of the machine offered, if that is more
-	// than `host` has; at most 1,024. SDKs leave it out under older rules.
+	// than `host` has; at most 1,024.
 	FormerGpus    uint32 `protobuf:"varint,700,opt,name=former_gpus,json=formerGpus,proto3" json:"former_gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -872,7 +872,7 @@ type OutputQuery struct {
 	Dump bool `protobuf:"varint,6,opt,name=dump,proto3" json:"dump,omitempty"`
 	// Instead, describe the processes that use torch.distributed.
 	Participants bool `protobuf:"varint,450,opt,name=participants,proto3" json:"participants,omitempty"`
-	// Present: instead, read the series of the run at these points. An older agent sends an excerpt.
+	// Present: instead, read the series of the run at these points.
 	Series        *SeriesAxis `protobuf:"bytes,490,opt,name=series,proto3" json:"series,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1129,7 +1129,7 @@ type HostOutput struct {
 	Tails []*Excerpt `protobuf:"bytes,7,rep,name=tails,proto3" json:"tails,omitempty"`
 	// Not 0: the host sends no further data in tails until a TailsReceipt has this number.
 	Seq uint64 `protobuf:"varint,8,opt,name=seq,proto3" json:"seq,omitempty"`
-	// In place of tails: the host asks which of its logs can go. An older leader ignores it.
+	// In place of tails: the host asks which of its logs can go.
 	Fates *LogFatesQuery `protobuf:"bytes,215,opt,name=fates,proto3" json:"fates,omitempty"`
 	// The requested participants.
 	Participants []*Participant `protobuf:"bytes,450,rep,name=participants,proto3" json:"participants,omitempty"`

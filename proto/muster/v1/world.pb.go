@@ -2914,7 +2914,7 @@ type WorldSpec struct {
 	// The variables of the submitter, which Exec.variables and Exec.secrets override. The world needs
 	// hosts with the feature "environment".
 	Environment *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
-	// The umask and the limits of the submitter. SDKs leave them out under older rules. A repeated
+	// The umask and the limits of the submitter. A repeated
 	// request may have others, and changes nothing. A host ignores them if it is reserved for worlds,
 	// or lacks the feature "ulimits".
 	Ulimits *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`

@@ -291,7 +291,7 @@ func (m *Monitor) report(of *card, k kind, xid uint32, within time.Duration) {
 func (m *Monitor) reportGood(of *card, k kind) { m.report(of, k, noXid, 0) }
 
 // send reports news to the cluster. It also logs each fault at most once a minute, since a hanging
-// job shows no cause, and a cluster with older rules gets no reports. m.mu must be held.
+// job shows no cause. m.mu must be held.
 func (m *Monitor) send(n *musterv1.GPUNews) {
 	m.cluster.ReportGPU(n)
 	m.hasNews = true
