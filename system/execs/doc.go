@@ -8,7 +8,7 @@
 // Credits go from end to end: the relay only passes them on, and checks that neither side sends
 // more than it may. So it holds a bounded number of frames, and a side that stops reading blocks
 // only its own commands. Such a command ends with its call or its session, and both end with the
-// leadership term. That is the way of mpirun's launches, and of callers and hosts that cannot resume.
+// leadership term. That is the way of mpirun's launches, and of callers that cannot resume.
 //
 // All other commands can resume: see Resumable. Their caller and host keep all state, and each
 // calls whoever leads. Links pairs the two calls and passes on segments without reading them. The
