@@ -145,6 +145,10 @@ func (g *versionGuard) check(ctx context.Context, need requirement) error {
 	switch {
 	case rpcstatus.Transient(err) && rpcstatus.Refusal(err) == nil: // so that the outcome is not unknown
 		return fmt.Errorf("server %s: %w: %w", g.conn.Target()[len(scheme):], errNotConnected, err)
+	case Unrecognized(err) && need.rules == version.Oldest:
+		// The server rejects the request too, perhaps with a better reason: a cluster that awaits its
+		// restore tells the callers of the lost one to try again.
+		return nil
 	case err != nil:
 		return err
 	case found.GetMachineVersion() >= need.rules:

@@ -43,7 +43,7 @@ func sessionError(t *testing.T, c *Cluster, m *Member, pairs ...string) error {
 
 func TestOldRules_ServeOnlyWhatAnUpgradeNeeds(t *testing.T) {
 	withOldRules(t, func(t *testing.T, c *Cluster, _ map[string]uint32) {
-		refused := []proto.Message{job("new", 1), hostJoin("a"), &musterv1.ViewRequest{}, &musterv1.ViewRequest{Stale: true}}
+		refused := []proto.Message{program("new"), hostJoin("a"), &musterv1.ViewRequest{}, &musterv1.ViewRequest{Stale: true}}
 		for _, m := range c.Members {
 			errs := []error{sessionError(t, c, m)}
 			for _, q := range append(refused, readPool...) {
@@ -75,7 +75,7 @@ func TestOldRules_MoveWhenTheLastVoterHasRegistered(t *testing.T) {
 				}
 				upgrade(c.Members[0], fsm.MachineVersion)
 				upgrade(c.Members[1], fsm.MachineVersion)
-				require.ErrorContains(t, call(t, c.Conn(c.Members[0]), job("w", 1)), "upgrade and start n3, or remove")
+				require.ErrorContains(t, call(t, c.Conn(c.Members[0]), program("w")), "upgrade and start n3, or remove")
 
 				upgrade(c.Members[2], last)
 				require.Equal(t, last, stateOf(c.Leader()).MachineVersion)
