@@ -66,7 +66,7 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 		}
 	}
 	muster, err := c.NewClient(own)
-	if errors.Is(err, tlsconf.ErrToken) {
+	if errors.Is(err, tlsconf.ErrToken) || errors.Is(err, smallfile.ErrEncoding) {
 		return nil, fmt.Errorf("%w; if the file is damaged, run 'muster access add NAME --role host', "+
 			"and start the agent with --login INVITATION", err)
 	}
@@ -79,8 +79,12 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 func (f *hostFlags) usersClient(c *base.Globals, hasRanks bool) (*client.Client, error) {
 	cfg := c.Access
 	recordFile := filepath.Join(f.stateDir, "secret-path") // It names the secret with which the ranks were started.
-	if path, _ := smallfile.ReadLenient(recordFile); hasRanks {
-		cfg.SecretFile = cmp.Or(cfg.SecretFile, path)
+	if hasRanks && cfg.SecretFile == "" {
+		var err error
+		cfg.SecretFile, err = smallfile.ReadLenient(recordFile)
+		if errors.Is(err, smallfile.ErrEncoding) {
+			return nil, fmt.Errorf("cannot tell which secret the running ranks use: %s is damaged; pass --secret-file", recordFile)
+		}
 	}
 	muster, err := c.NewClient(cfg)
 	isRecorded := cfg.SecretFile != c.Access.SecretFile
