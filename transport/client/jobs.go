@@ -11,6 +11,7 @@ import (
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
+	"muster/transport/version"
 )
 
 type jobService = musterv1grpc.JobServiceClient
@@ -80,6 +81,18 @@ func (c *Cluster) ListJobs(ctx context.Context, req *musterv1.ListJobsRequest) (
 			return page, nil
 		}
 	}
+}
+
+// Understands reports whether the cluster's rules know all fields of a request. It does not send
+// the request. A server that lags may say no, although the leader would take it.
+func (c *Cluster) Understands(ctx context.Context, request proto.Message) (bool, error) {
+	ask := rpc(newCluster, musterv1grpc.ClusterServiceClient.FindLeader, &musterv1.FindLeaderRequest{})
+	found, err := do(ctx, c.client, call{op: "read the version of the rules", read: true}, ask)
+	if err != nil {
+		return false, err
+	}
+	needed, _ := version.Needed(request)
+	return found.GetMachineVersion() >= needed, nil
 }
 
 // FindJob returns the job of a name or a number, and the task or replica if the name means one.
