@@ -1,7 +1,10 @@
 APIDIFF := $(TOOLS)/apidiff
 TEST_COMPAT = MUSTER_REAL_TIME=1 MUSTER_COMPAT_TOOLS='$(TOOLS)' go test -vet=off -count=1 -parallel 4 -timeout 20m ./cmd/testing/compat
 
-.PHONY: check-compat check-planted freeze-surface
+.PHONY: check-protocol check-compat check-planted freeze-surface
+
+check-protocol: build $(BUF) ## check with buf that the .proto files are compatible with those of each release
+	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_COMPAT) -run '^TestCompatible$$/^protocol$$'
 
 check-compat: build $(BUF) $(APIDIFF) ## check that nothing that a release has promised has vanished
 	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_COMPAT) -run '^Test(Compatible|NothingVanishes)$$'

@@ -20,7 +20,7 @@ jobs:
         steps:
           - build lint check-generate lint-python test race test-real skips
           - systemd install bare bare-user
-          - compat upgrade too-old old-keepers migration planted
+          - protocol compat upgrade too-old old-keepers migration planted
           - ways console demo torture
           - histories gates fuzz
           - replay sim sim-fixed sim-race-fixed sim-race
