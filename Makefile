@@ -9,6 +9,9 @@ export CGO_ENABLED := 0
 
 # Any value runs "make test-real" with the race detector.
 RACED ?=
+# The directories whose tests it runs, and those that it leaves out.
+DIRS ?= $$($(PACKAGES))
+EXCEPT ?=
 
 # "make install" writes below DESTDIR and PREFIX.
 PREFIX ?= /usr/local
@@ -104,7 +107,7 @@ test: build $(TESTRUN) ## run the tests that pass however slow the machine is
 
 # With -p 1, go neither tests nor compiles another package meanwhile.
 test-real: build $(TESTRUN) ## run the tests that need real time, on an idle machine; RACED=1 adds the race detector: ten minutes
-	@selection=$$($(TESTRUN) real $$($(PACKAGES))); \
+	@selection=$$($(TESTRUN) real $$(printf '%s\n' $(DIRS) | grep -vxF -e '' $(addprefix -e ,$(EXCEPT)))); \
 	MUSTER_REAL_TIME=1 $(TEST_ENV) $(if $(RACED),$(TEST_RACE),$(GO_TEST)) -p 1 -timeout 30m $$selection $(REPORT)
 
 # The last step bypasses the test cache, because these tests read every file of the tree.

@@ -21,7 +21,7 @@ jobs:
           - build lint check-generate lint-python test race test-real skips
           - systemd install bare bare-user
           - protocol compat upgrade too-old old-keepers migration planted
-          - ways console demo torture
+          - bench ways console demo torture
           - histories gates fuzz
           - replay sim sim-fixed sim-race-fixed sim-race
           - mutants
