@@ -46,7 +46,7 @@ var plants = map[string]plant{
 
 	"a renamed command":   {".go", `(Use: +)"migrate-log"`, `$1"planted"`, by("commands", `^muster server migrate-log`)},
 	"a renamed flag":      {".go", `"quiet-ranks"`, `"planted"`, by("commands", `^muster run: --quiet-ranks string$`)},
-	"a changed shorthand": {".go", `"follow,f"`, `"follow,F"`, by("commands", `^muster logs: -f bool$`)},
+	"a changed shorthand": {".go", `"follow,f"`, `"follow,F"`, by("commands", `^muster (logs|cluster log): -f bool$`)},
 	"a flag of another type": {
 		".go", `flagdef\.Bool\(.*"include-uncommitted".*`, `cmd.Flags().String("include-uncommitted", "", "planted")`,
 		by("commands", `^muster server recover: --include-uncommitted bool$`),
@@ -93,8 +93,10 @@ var plants = map[string]plant{
 	"a meaning in job files": {".go", `role.MinReplicas, err =`, `_, err =`, map[string]string{
 		"job-files": `\.minReplicas = 2$`, "json": `\.minReplicas number$`,
 	}},
-	"the meaning of log-file":    {".go", `(Spec\.LogFile = )f\.logFile`, `${1}""`, by("job-files", `\.logFile = `)},
-	"the meaning of whole-hosts": {".go", `(spec\.WholeHosts = )f\.whole`, `${1}false`, by("job-files", `\.wholeHosts = true$`)},
+	"the meaning of log-file": {".go", `(Spec\.LogFile = )f\.logFile`, `${1}""`, by("job-files", `\.logFile = `)},
+	"the meaning of whole-hosts": { // The guard of JSON needs the flag alone, to make a job wait.
+		".go", `spec\.WholeHosts = f\.whole`, `$0 && len(f.only) == 0`, by("job-files", `\.wholeHosts = true$`),
+	},
 	"the meaning of after-start": {".go", `OnStart: flag == "after-start"`, `OnStart: false`, by("job-files", `\.onStart = true$`)},
 
 	"a changed exit code":      {".go", `(?m)(xit\w+ += )93$`, `${1}94`, by("exit-codes", `: 93$`)},
@@ -129,12 +131,11 @@ var plants = map[string]plant{
 	"a label of trouble":    {".go", `(job_trouble", .*)"owner"`, `$1"planted"`, by("metrics", `^muster_job_trouble\{owner\}$`)},
 	"a metric of repairs":   {".go", `"muster_node_log_in_doubt"`, `"muster_planted_doubt"`, by("metrics", `^muster_node_log_in_doubt`)},
 
-	"a removed route":          {".go", `"POST /logout"`, `"POST /planted"`, by("routes", `^POST /logout$`)},
-	"an unserved method":       {".go", `(Service\) )Ranks\(`, `${1}Planted(`, by("routes", `^(gRPC|POST) /muster.v1.SystemService/Ranks$`)},
-	"a method for uploads":     {".go", `(Service\) )HeldArchives\(`, `${1}Planted(`, by("routes", `ArchiveService/HeldArchives$`)},
-	"the route of the log":     {".go", `"GET /debug/log"`, `"GET /debug/planted"`, by("routes", `^GET /debug/log$`)},
-	"a method for forecasts":   {".go", `(Service\) )ForecastJob\(`, `${1}Planted(`, by("routes", `JobService/ForecastJob$`)},
-	"a method for Unix logins": {".go", `(Service\) )Vouch\(`, `${1}Planted(`, by("routes", `AccessService/Vouch$`)},
+	"a removed route":        {".go", `"POST /logout"`, `"POST /planted"`, by("routes", `^POST /logout$`)},
+	"an unserved method":     {".go", `(Service\) )Ranks\(`, `${1}Planted(`, by("routes", `^(gRPC|POST) /muster.v1.SystemService/Ranks$`)},
+	"a method for uploads":   {".go", `(Service\) )HeldArchives\(`, `${1}Planted(`, by("routes", `ArchiveService/HeldArchives$`)},
+	"the route of the log":   {".go", `"GET /debug/log"`, `"GET /debug/planted"`, by("routes", `^GET /debug/log$`)},
+	"a method for forecasts": {".go", `(Service\) )ForecastJob\(`, `${1}Planted(`, by("routes", `JobService/ForecastJob$`)},
 
 	"a removed Python name":       {".py", `\bstopping\b`, `planted`, by("python", `^muster\.(Member\.)?stopping`)},
 	"a renamed parameter":         {".py", `\btoken_file\b`, `planted`, by("python", `^muster\.Client\(token_file\)`)},

@@ -36,6 +36,7 @@ var wellFormed = []string{
 	`"proc": {"world": "absent", "role": "ROLE_WORKER", "incarnation": 1}`, `"spec": {"world": "new", "shape": {"dims": [1]}}`,
 	`"changes": [{"name": "absent"}]`, `"mode": 1`, `"job": "absent"`, `"role": "absent"`, `"team": "absent"`, `"retry": {}`,
 	`"spec": {"job": "new", "roles": [{"name": "a", "world": {"shape": {}, "exec": {"program": "true"}}}]}`,
+	`"world": {"spec": {"world": "new", "shape": {"dims": [1]}, "exec": {"program": "true"}}}`,
 }
 
 // observeRoutes calls each route of an open cluster. A refusal also shows that a route is served.
