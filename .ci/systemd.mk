@@ -13,6 +13,6 @@ test-systemd: build $(NFPM) ## install Muster under systemd in qemu, and check u
 	image=$$(.ci/systemd-image '$(DEBIAN)'); cd cmd/testing/e2e/systemd; go test -vet=off -v -count=1 -failfast -timeout 0 \
 		-image "$$image" -files '$(SYSTEMD_BUILD)/dist.tar' -journal '$(SYSTEMD_BUILD)/journal' $(SYSTEMD)
 
-# After the installation guide: the units, setup, Unix users, and each kind of limit across an upgrade of the package and across a crash.
-test-systemd-short: SYSTEMD += -run 'TestInstall_GivesASecuredCluster|TestSetup_|TestUsers_|TestAgent_Reload|TestAgent_Crash'
+# After the installation guide: the units, setup, Unix users, and each kind of limit across an upgrade of the package, a restart and a crash.
+test-systemd-short: SYSTEMD += -run 'TestInstall_GivesASecuredCluster|TestSetup_|TestUsers_|TestAgent_Reload|TestAgent_Restart|TestAgent_Crash'
 test-systemd-short: test-systemd ## run the main tests of test-systemd

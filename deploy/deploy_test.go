@@ -42,7 +42,7 @@ func TestUnits(t *testing.T) {
 		lines    []string
 	}{
 		"muster-server.service": {"20", []string{"User=muster"}},
-		"muster-host.service":   {"60", []string{"KillMode=process", "OOMPolicy=continue", "Delegate=yes"}},
+		"muster-host.service":   {"60", []string{"KillMode=process", "RestartKillSignal=SIGQUIT", "OOMPolicy=continue", "Delegate=yes"}},
 	} {
 		text, path := read(t, "systemd/"+unit), filepath.Join(t.TempDir(), unit)
 		require.Subset(t, strings.Split(text, "\n"), append(want.lines, "Type=notify", "Restart=always", "WatchdogSec=60"))

@@ -535,7 +535,7 @@ def check_gpus(pool: Pool, host: str, count: int) -> str:
 def check_fence(pool: Pool, host: str, count: int) -> str:
     """Counting is enough, since check_gpus shows that a rank's own GPU is among those it opens."""
     if "gpu-fence" not in query("hosts", host)["hosts"][0]["spec"]["features"]:
-        raise Skipped("it needs `muster host --fence-gpus`")
+        raise Skipped("the host has no fence, and `muster hosts` says why")
     with neighbours(pool, host, count, "nodes") as jobs:
         for job in jobs:
             for nodes in job.wait_for_all("nodes").values():
@@ -637,7 +637,7 @@ class Check:
 CHECKS = {
     "gpus": Check(
         lambda pool: pool.on_each_host(1, check_gpus),
-        "see that nvidia-smi works there and that any fabric is ready, and start the agent with CUDA_DEVICE_ORDER=PCI_BUS_ID",
+        "see that nvidia-smi works there and that any fabric is ready",
     ),
     "fence": Check(
         lambda pool: pool.on_each_host(1, check_fence),

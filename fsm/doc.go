@@ -44,6 +44,7 @@
 //	            has one first cause, and may spread to the other worlds of a job
 //	loss        of a member or host: it has expired. In a job: the end of a world that leaves its
 //	            role with too few replicas; a world that restarts by itself is no loss
+//	predecessor a run that the state has given up, and that may still execute
 //	cause       the event that began a trouble, with its fault
 //	fault       the party that a cause blames, such as a host; FAULT_UNSPECIFIED is the program
 //	restarted   a world has a restart policy, or its role restarts the job, whether or not any
@@ -99,6 +100,9 @@
 //	rules_log_wording.go          how refusals and reasons are reworded
 //	rules_log_restore.go          how a file replaces the state of a running cluster
 //	rules_log_restore_numbers.go  the gap in the numbers of jobs after a restore
+//	rules_log_restore_ends.go     jobs that have ended since the backup stay ended
+//	rules_log_restore_holds.go    jobs that may have run since the backup are held
+//	rules_log_restore_runs.go     the wait for runs that the backup lacks
 //
 // Worlds (rules_world_):
 //
@@ -127,8 +131,11 @@
 // Members and runs (rules_member_):
 //
 //	rules_member_join.go         which member gets a seat, and how it leaves
+//	rules_member_strangers.go    hosts with the ranks of another cluster must wait
 //	rules_member_reports.go      reports, hellos and answers, and their verdicts
 //	rules_member_expiry.go       members that are lost; the mass-expiry brake
+//	rules_member_pause.go        when the runs of a silent host are paused; the safety argument
+//	rules_member_predecessors.go runs that were given up, and the successors that wait for them
 //	rules_member_orders.go       spawn orders; all orders until they are accepted
 //	rules_member_runs.go         how the run of a hosted rank starts and ends
 //	rules_member_progress.go     steps of programs; which rank has stalled first
@@ -162,6 +169,7 @@
 // The pool (rules_pool_):
 //
 //	rules_pool_hosts.go              how hosts join, change their offer, and leave
+//	rules_pool_absent_hosts.go       how long a host that has left or is lost is remembered
 //	rules_pool_drain.go              cordons, drains and planned drains
 //	rules_pool_drain_reasons.go      the reasons that a closed host keeps
 //	rules_pool_moves.go              when a world leaves a host before its planned drain
@@ -210,6 +218,7 @@
 //	rules_access_rights.go             callers, roles, teams and the owners of worlds
 //	rules_access_authorize.go          the rights that each request needs; proofs of members
 //	rules_access_identities.go         invitations, logins, Unix users and revocations
+//	rules_access_revoked_jobs.go       a revocation holds the jobs of its identity
 //	rules_access_credential_expiry.go  lifetimes of credentials; sessions of browsers
 //	rules_access_unix_logins.go        group rules; the users for whom hosts vouch
 //	rules_access_unix_bars.go          an ended identity bars its Unix user
@@ -282,6 +291,7 @@
 //	view_rehearsal.go           a private state that runs ahead, for a forecast
 //	view_run_times.go           how long similar jobs have run
 //	view_orders.go              the orders and notices that the leader delivers
+//	view_pause.go               the pause in an order, and in explain
 //	view_leases.go              the jobs that need their callers
 //	view_exec.go                what the leader reads to relay exec and PMI
 //

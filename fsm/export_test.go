@@ -157,7 +157,8 @@ func (s *State) InflateEnvironment(id, sealed []byte) {
 }
 
 // CheckEnds checks the sum of the environments, and that no world outlasts its ranks except in a
-// wait for an Xid. Check cannot demand the latter, since it must accept all that it once has.
+// wait for an Xid or for its predecessors. Check cannot demand the latter, since it must accept all
+// that it once has.
 func (s *State) CheckEnds() error {
 	if sum := s.sumEnvironments(); sum != s.environmentBytes {
 		return fmt.Errorf("the environments have %d bytes, counted %d", sum, s.environmentBytes)
@@ -165,7 +166,7 @@ func (s *State) CheckEnds() error {
 	for name, w := range s.worldsFrom("") {
 		hasOnlyToEnd := w.isFailing() && w.rec.Stop != 0 && s.stops[w.rec.Stop].open[w.rec.Generation] == 0
 		mayWait := s.awaitsXid(w) && !w.rec.EndAsked && isProgramAtFault(w.rec.FirstCause)
-		if hasOnlyToEnd && !mayWait {
+		if hasOnlyToEnd && !mayWait && !s.endAwaitsPredecessors(w) {
 			return fmt.Errorf("world %s does not end, although it waits for nothing", name)
 		}
 	}

@@ -43,6 +43,10 @@ func (g *generator) deferCommand() *musterv1.Command {
 	if r.IntN(10) == 0 {
 		q.Tasks = []uint32{0, r.Uint32N(5)}
 	}
+	if g.State.MachineVersion() >= 8 && g.State.RestoreEpoch() != 0 && r.IntN(3) == 0 {
+		release := &musterv1.DeferRequest_ReleaseRestored_{ReleaseRestored: &musterv1.DeferRequest_ReleaseRestored{}}
+		return commandOf(caller, &musterv1.DeferRequest{Meta: meta, Change: release})
+	}
 	switch n := r.IntN(12); {
 	case n < 2 || (isDeferred && n < 7):
 		q.Change = &musterv1.DeferRequest_Release_{Release: &musterv1.DeferRequest_Release{}}

@@ -45,7 +45,7 @@ func value(t testing.TB, f protoreflect.FieldDescriptor) protoreflect.Value {
 		return protoreflect.ValueOfBool(true)
 	case protoreflect.Uint32Kind:
 		return protoreflect.ValueOfUint32(uint32(100 + f.Index()))
-	case protoreflect.Uint64Kind:
+	case protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
 		return protoreflect.ValueOfUint64(uint64(100 + f.Index()))
 	case protoreflect.Int32Kind:
 		return protoreflect.ValueOfInt32(int32(100 + f.Index()))

@@ -53,11 +53,16 @@ func (g *generator) schedule() *musterv1.Command {
 			q.ByNs, q.Backfill = 10*q.ByNs, true
 		}
 	}
+	q.IsOff = q.State == musterv1.Scheduling_STATE_CORDONED && g.State.MachineVersion() >= 8 && g.State.Number()%2 == 0
 	if g.State.MachineVersion() >= 7 {
 		q.Reason = []string{"", "", "bad cable", "new driver"}[q.ProcTimeoutNs/int64(time.Second)%4]
 		if g.drawsNewRule(3) {
 			q.Host, q.Hosts = "", []string{q.Host, fmt.Sprint("h", g.State.Number()%6)}
 		}
+	}
+	if g.State.MachineVersion() >= 8 {
+		q.StopAll = g.rng.IntN(2) == 0
+		q.Remove = q.State == musterv1.Scheduling_STATE_UNSPECIFIED && g.rng.IntN(4) == 0
 	}
 	return &musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: q}, Caller: []*musterv1.Caller{nil, {Name: "ann"}}[g.rng.IntN(2)]}
 }
@@ -121,7 +126,7 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 }
 
 var allFeatures = []string{
-	"default-slots", "exec", "f", "g", "gpus", "jax", "mpirun", "no-torchrun", "notices", "pmi", "signal-group",
+	"default-slots", "exec", "f", "g", "gpus", "jax", "mpirun", "no-torchrun", "notices", "pause", "pmi", "signal-group",
 	"ssh", "standby", "unix-users", "unprivileged", "upload",
 }
 
@@ -182,7 +187,9 @@ func (g *generator) answerOfHost() *musterv1.Answer {
 		return g.progress(run)
 	}
 	if g.rng.IntN(3) > 0 {
-		return &musterv1.Answer{Body: &musterv1.Answer_Started{Started: &musterv1.Started{Proc: run.Proc, Order: run.Order}}}
+		return &musterv1.Answer{Body: &musterv1.Answer_Started{Started: &musterv1.Started{
+			Proc: run.Proc, Order: run.Order, PausedNs: max(int64(g.State.Number()%16)-14, 0),
+		}}}
 	}
 	return &musterv1.Answer{Body: &musterv1.Answer_Exited{Exited: &musterv1.Exited{Proc: run.Proc, Order: run.Order, Exit: g.exit()}}}
 }
@@ -241,6 +248,7 @@ func (g *generator) hostHello() *musterv1.Hello {
 		m.Survivors = []*musterv1.Survivor{{World: "w", Devices: []string{"0"}, Pids: []uint32{7}}}
 	}
 	m.HighestOrder = g.issued()
+	m.EndedExtension = g.State.ExtensionOf(host.GetRank())
 	m.Address = []string{"", "tcp:h:1", "tcp:h:2"}[m.HighestOrder%3]
 	for range g.rng.IntN(4) {
 		run := g.run()

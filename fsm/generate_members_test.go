@@ -26,7 +26,7 @@ func (g *generator) memberCommand() *musterv1.Command {
 	case n < 98:
 		return g.observation()
 	}
-	return &musterv1.Command{Body: &musterv1.Command_Tick{Tick: &musterv1.Tick{}}}
+	return &musterv1.Command{Body: &musterv1.Command_Tick{Tick: &musterv1.Tick{Stopping: g.State.Number()%4 == 0}}}
 }
 
 func (g *generator) join() *musterv1.JoinRequest {

@@ -27,7 +27,8 @@ func (g *generator) systemCommand() *musterv1.Command {
 	case n < 80:
 		return &musterv1.Command{Body: &musterv1.Command_Set{Set: g.set()}}
 	case n < 84:
-		return &musterv1.Command{Body: &musterv1.Command_ReleaseAlarm{ReleaseAlarm: &musterv1.ReleaseAlarmRequest{Meta: g.meta()}}}
+		q := &musterv1.ReleaseAlarmRequest{Meta: g.meta(), NewCluster: g.State.MachineVersion() >= 8 && g.State.Number()%4 == 0}
+		return &musterv1.Command{Body: &musterv1.Command_ReleaseAlarm{ReleaseAlarm: q}}
 	case n < 92:
 		return g.brake()
 	case n < 96:

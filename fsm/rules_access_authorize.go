@@ -487,14 +487,20 @@ func (s *State) permitHost(r Rights, j *musterv1.JoinRequest) *musterv1.Refusal 
 	}
 	present := s.pool.byName[j.Machine]
 	for _, h := range []*host{present, s.pool.byKey[j.Key]} {
-		if h != nil && !r.ownsHost(h) && !s.mayInheritHost(r, h, j) {
-			return hostTaken(j.Machine)
+		if h == nil || r.ownsHost(h) || s.yieldsItsName(h, r) || s.mayInheritHost(r, h, j) {
+			continue
 		}
+		refusal := hostTaken(j.Machine)
+		if s.follows(hostsMayBeRemoved) {
+			refusal.Message += "; if it has left already, an operator can run 'muster remove-host'"
+		}
+		return refusal
 	}
 	for _, w := range j.Host.GetWorlds() {
 		// A host that joins again is not refused if another team has taken the name of a world since.
 		// The host gets no place in that world.
-		if present == nil && !s.coversName(r, w.GetWorld()) {
+		isNew := present == nil || s.yieldsItsName(present, r)
+		if isNew && !s.coversName(r, w.GetWorld()) {
 			return nameTaken("reserve world", w.GetWorld())
 		}
 	}

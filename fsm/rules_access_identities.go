@@ -576,11 +576,13 @@ func (s *State) applyRevoke(q *musterv1.RevokeRequest) *musterv1.Outcome {
 			return refuseNoIdentity(q.Name)
 		}
 		var names []string
+		revoked := map[ownerInTeam]bool{}
 		for _, rec := range s.access.byName.Values() {
 			switch {
 			case isNamedInRevocation(rec, q) && rec.RevokedBy == "" && s.entry.rights.covers(rec.Grant.Team):
 				names = append(names, rec.Name)
 				s.revokeIdentity(rec)
+				revoked[ownerInTeam{rec.Name, rec.Grant.Team}] = true
 			case !s.isValidIdentity(rec) && rec.UntilNs+revokedRetention < s.core.ClockNs:
 				s.forgetIdentity(rec)
 			}
@@ -588,7 +590,7 @@ func (s *State) applyRevoke(q *musterv1.RevokeRequest) *musterv1.Outcome {
 		if len(names) > 0 {
 			s.emitAccess("revoked: %s", strings.Join(names, ", "))
 		}
-		notes := s.warnOfOpenInvitation(q.Name)
+		notes := append(s.warnOfOpenInvitation(q.Name), s.holdJobsOf(revoked)...)
 		lostHostNotes := s.removeRevokedHosts()
 		notes = append(notes, lostHostNotes...)
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Revoke{Revoke: &musterv1.RevokeResponse{
@@ -614,6 +616,7 @@ func isNamedInRevocation(rec *musterv1.AccessRecord, q *musterv1.RevokeRequest) 
 // revokeIdentity ends an identity, and frees the name of its host. The hash of a token stays, so
 // that its caller learns why it is refused.
 func (s *State) revokeIdentity(rec *musterv1.AccessRecord) {
+	s.entry.effects.Revoked = true
 	s.updateAccess(rec, func(rec *musterv1.AccessRecord) {
 		rec.RevokedBy = cmp.Or(s.entry.caller, rootOwner)
 		rec.Revoked = s.core.Number
@@ -650,6 +653,7 @@ func (s *State) removeRevokedHosts() (notes []string) {
 			for _, p := range h.places {
 				worlds[p.World] = s.worlds[p.World]
 			}
+			s.giveUpRunsOn(h)
 			s.removeHost(h, "was revoked by "+by)
 		}
 	}

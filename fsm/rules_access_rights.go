@@ -163,7 +163,7 @@ func (s *State) checkHasNotEnded(rec *musterv1.AccessRecord, remedy string) *mus
 func (s *State) checkRunOfPass(c *musterv1.Caller) *musterv1.Refusal {
 	_, rec := s.lookup(id.Worker(c.Name, c.Rank))
 	switch {
-	case c.Serial == 0 || c.Serial > s.core.Number || s.Unused():
+	case c.Serial == 0 || c.Serial > s.core.Number || s.Unused() || s.isOfOtherCluster(c.Serial):
 		return unknownCaller(false, "this node does not have the run of %s yet; try again", CallerName(c))
 	case rec.spawnedBy() != c.Serial || rec.assigned() == musterv1.Assignment_STATE_ENDED:
 		return unknownCaller(true, "the pass of %s is no longer valid: that run is over", CallerName(c))

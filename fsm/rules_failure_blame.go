@@ -162,7 +162,9 @@ func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cau
 		return musterv1.Cause_FAULT_REGISTRY
 	case exit.GetLost() && !s.isLostTooOften(w, exit): // the host reports the fault as its own
 		return musterv1.Cause_FAULT_HOST
-	case rec.isHosted() && isLost(rec) && !rec.programJoined: // the rank was lost with its host
+	case isLostWithHost(rec):
+		return musterv1.Cause_FAULT_HOST
+	case s.followsPause(w): // its own timeouts, or those of its peers, have run out meanwhile
 		return musterv1.Cause_FAULT_HOST
 	case s.missesPeers(w, exit): // another host could not start the ranks that this rank needs
 		return musterv1.Cause_FAULT_HOST
@@ -218,6 +220,9 @@ func (s *State) countsAgainstHost(w *world, cause *musterv1.Cause) bool {
 		return false
 	}
 	if cause.Exit.GetByCaller() { // the command of salloc runs on another machine
+		return false
+	}
+	if cause.Exit != nil && s.followsPause(w) { // the servers may have been silent
 		return false
 	}
 	hasBadImage := hasImage(w.rec.Spec) && wasNotStarted(cause.Exit) && !cause.Exit.Unwell
@@ -368,6 +373,7 @@ func (s *State) isEpisodeDecidedByCause(w *world) bool {
 // decideEpisodeAnew lets w restart or fail by its corrected cause, when its ranks have ended.
 func (s *State) decideEpisodeAnew(w *world, reason string) {
 	s.reconsiderXidWait(w)
+	s.reconsiderEnd(w)
 	end := s.afterFailure(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.End = end

@@ -10,9 +10,8 @@ import (
 // hardware. It gets work as usual, and HostRecord.expected_gpus keeps the earlier number for an
 // alarm. That ends when the host joins with as many GPUs again, or when an operator uncordons it.
 //
-// The cluster forgets a sound host when it leaves, as it does for a reboot. So the agent brings the
-// earlier number in its next join. From then on the cluster remembers it, also while the host is
-// away.
+// The cluster may have forgotten a host that was away for long. So the agent also brings the
+// earlier number in its next join.
 //
 // For example, a host with 8 GPUs returns with 0, and then joins again with 7: 8 are expected.
 // After an uncordon, a join with 7 raises no alarm.

@@ -34,7 +34,8 @@ func (s *State) promisesGPUReport(offer *musterv1.HostSpec) bool {
 // awaitGPUsAfterRestore decides whether a restored host awaits its report of GPUs. former is the
 // host of that name before the restore, and may be nil.
 func (s *State) awaitGPUsAfterRestore(h, former *host) {
-	isUnheard := former == nil || former.rec.AwaitsGpuReport
+	isAway := former == nil || (former.hasLeft && s.follows(hostsAreRemembered))
+	isUnheard := isAway || former.rec.AwaitsGpuReport
 	if isUnheard && len(h.rec.Spec.GetDevices()) > 0 && !h.isReserved() {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.AwaitsGpuReport = true })
 	}

@@ -24,8 +24,8 @@ var lateXidStories = map[string]string{
 	"a wait ignores other GPUs":          lastCrash + ", gpu a 1 48, +6s, ? w Failed",
 	"a wait ends with a stop":            lastCrash + ", stop w, ? w Failed",
 	"a wait outlasts a leader":           lastCrash + ", +4s, term, +1500ms, gpu a 0 48, obey, ? w Live #2 used 0",
-	"a wait outlasts a restore":          lastCrash + ", +1s, save A, +1h, restore A, +3s, gpu a 0 48, obey, ? w Live #2 used 0",
-	"a wait ends after a restore":        lastCrash + ", +1s, save A, +1h, restore A, +4s, ? w Stopping, +1ms, ? w Failed",
+	"a wait outlasts a restore":          lastCrash + ", +1s, save A, +1h, rewind A, +3s, gpu a 0 48, obey, ? w Live #2 used 0",
+	"a wait ends after a restore":        lastCrash + ", +1s, save A, +1h, rewind A, +4s, ? w Stopping, +1ms, ? w Failed",
 	"a wait hides the crash from others": lastCrash + ", submit j after=w + r, +2s, gpu a 0 48, obey, exited w/0, obey, ? job Live",
 	"a wait counts from the crash": "upsert w shape=2 exec gpus=1 restart=all max=0" + crashes +
 		", +3s, +2s, ? w Stopping, +1ms, ? w Failed",

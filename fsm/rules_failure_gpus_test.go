@@ -29,8 +29,6 @@ var gpuStories = map[string]string{
 		"? w Live #2 used 0 on a[2], ? other Live #1, ? HOST " + linkError + ", ? a/0 out: Xid 74; reboot the machine, ! failures",
 	"GPUs that come with slots": "upsert w shape=4 per=4 exec restart=all, obey, gpu a 3 48, obey, ? w Pending, ? with GPUs out, " +
 		hostB + ", ? w Live #2 used 0 on b[",
-	"a pulled image awaits the report": pullsImage + ", save A, " + imageHost + " resumes, restore A, fetched w/0, " +
-		"? the state of their GPUs",
 	"a pull ends after the driver has failed": pullsImage + ", +5s, fetched w/0, started w/0, ? w Live #1, gpu a 1 79 within=2s, " +
 		"exited w/0 code=1, +1s, ? used 0",
 	"the application pays": trains + ", gpu a 0 13, obey, ? w Live #1, exited w/0 code=1, +1m, ? w Live #2 used 1 on a[0], ! out:, " +
@@ -165,7 +163,8 @@ var gpuStories = map[string]string{
 		"gpu a 0 drains_p2p, gpu a 0 48, gpu a 0 drained_p2p, ? a/0 out: Xid 48; reset",
 	"a reset by the driver": trains + ", gpu a 0 self_reset, exited w/0 code=1, ? used 1, ? was reset by its driver, ! out:",
 
-	"a restore returns no broken GPU": trains + ", save A, gpu a 0 48, restore A, ? a/0 out: Xid 48, obey, ? w Live #2 used 0 on a[1]",
+	"a restore returns no broken GPU": trains + ", save A, gpu a 0 48, restore A, ? a/0 out: Xid 48, obey, defer all release=restored, " +
+		"obey, ? w Live #2 used 0 on a[1]",
 	"a restore keeps the host closed": "save A, gpu a 0 79, restore A, ? a/1 out",
 	"a restore breaks no cleared GPU": "gpu a 0 48, save A, return a 0, restore A, ! out:",
 	"a host remembers its fault": trains + ", cards a A B C D faults=1 out=48, obey, ? a/0 out: Xid 48, ? w Live #2 used 0 on a[1], " +
@@ -256,6 +255,12 @@ func TestGPUs_RulesOfVersion3AwaitNoReport(t *testing.T) {
 func TestGPUs_RulesOfVersion3KeepTheHostOpen(t *testing.T) {
 	playGPUs(t, "term version=3, "+hostA+", cards a A B C D driver=1, "+trains+", gpu a 0 advises_reset, ! out:, save A, "+
 		"gpu a 0 79, obey, ? w Live #2 used 0 on a[1], gpu a 0 needs_reset, ? Xid 79; reset it, restore A, ! out:")
+}
+
+// Later rules hold this world, since its run has changed after the save.
+func TestGPUs_PulledImageAwaitsTheReportAfterARestore(t *testing.T) {
+	playGPUs(t, "term version=7, "+hostA+", cards a A B C D, "+pullsImage+", save A, "+imageHost+" resumes, restore A, fetched w/0, "+
+		"? the state of their GPUs")
 }
 
 func playGPUs(t *testing.T, story string) *fsmtest.Machine {

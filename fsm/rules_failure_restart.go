@@ -27,9 +27,10 @@ import (
 //     cannot keep. Drains, preemptions and requests end an attempt through the same step.
 //  5. After the pause, beginAttempt lets the ranks start.
 //
-// Lost ranks may return for --replace-after: by default 0 s with a restart policy, and otherwise
-// 30 s. Steps of the program extend that time, unless the ranks are independent (--restart rank).
-// lostDeadline also has the rules for a program that is silent while its host reports.
+// Lost ranks may return for --replace-after. The default is five minutes, but a world that has
+// asked for restarts only waits until other hosts have room. Steps of the program extend that time,
+// unless the lost ranks are paused or independent (--restart rank). lostDeadline also has the rules
+// for a program that is silent while its host reports.
 //
 // A world that keeps its ranks after a failure has no step 1 (stopsOnFailure). One that was warned
 // of its time limit may be requeued instead (requeueWarned). Otherwise the first row that applies
@@ -98,21 +99,29 @@ func (s *State) beginEpisodeIfDue(w *world) {
 
 // noteLostSince stores the time at which w began to have lost ranks, and clears it when w has none.
 func (s *State) noteLostSince(w *world) {
+	if w.rec.AwaitsRoom {
+		s.worldChanged(w) // the scheduler must see the hosts that are reserved for w
+	}
 	hasLostRanks := w.lost > 0
 	isNoted := w.rec.LostSinceNs != 0
 	if hasLostRanks == isNoted {
 		return
 	}
+	awaitsRoom := hasLostRanks && s.keepsPlaceWithoutRoom(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.AwaitsRoom = awaitsRoom
 		rec.LostSinceNs = 0
 		if hasLostRanks {
 			rec.LostSinceNs = nonZero(s.core.ClockNs)
 		}
 	})
+	if !hasLostRanks && w.rec.WaitsForHosts { // their wait may have postponed the eviction
+		s.armTimer(TimerEviction, w.rec)
+	}
 }
 
 // replaceAfterWithoutPolicy is how long a lost host keeps its ranks by default, if its world would
-// not be restarted.
+// not be restarted, and has no WorldRecord.waits_for_hosts.
 const replaceAfterWithoutPolicy = 30 * second
 
 // lostDeadline returns when the lost ranks of a world count as failed. ok is false if no rank is
@@ -134,6 +143,10 @@ func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	}
 	var waitNs int64
 	switch {
+	case rec.AwaitsRoom:
+		waitNs = patientWaitNs
+	case rec.WaitsForHosts && !onlyProgramsAreSilent:
+		waitNs = s.waitForHost(rec)
 	case spec.ReplaceAfterNs != nil:
 		waitNs = *spec.ReplaceAfterNs
 	case isRestarted:
@@ -144,10 +157,10 @@ func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	if onlyProgramsAreSilent { // their host may be dead as well, and expire soon
 		waitNs = max(waitNs, rec.Timeouts.LeaseNs)
 	}
-	if s.areIndependent(rec) {
-		return rec.LostSinceNs + waitNs, true
+	if s.areIndependent(rec) || s.lostRunsPause(w) {
+		return s.lostSince(rec) + waitNs, true
 	}
-	return max(rec.LostSinceNs+waitNs, nextStepNs(rec)), true
+	return max(s.lostSince(rec)+waitNs, nextStepNs(rec)), true
 }
 
 // nextStepNs returns the time by which a world's program must report another step to count as
@@ -283,7 +296,7 @@ func (s *State) rankZeroChangesHost(w *world) bool {
 	if h == nil || !s.hostRecord(h).isAlive() {
 		return true
 	}
-	return w.mustMoveOffHost(h) || s.masterMoved(w)
+	return s.mustMoveOffHost(w, h) || s.masterMoved(w)
 }
 
 // mustEndInPartialRestart reports whether a rank must end in an episode that lets other ranks go
@@ -298,7 +311,7 @@ func (s *State) mustEndInPartialRestart(w *world, rank uint32) bool {
 		return true // a rank of its place has failed, and the host no longer offers their devices
 	case placed && s.failedGPU(p) != nil:
 		return true // a GPU of its place has failed
-	case w.mustMoveOffHost(s.hostOf(w, rank)):
+	case s.mustMoveOffHost(w, s.hostOf(w, rank)):
 		return true // its host is drained, is unwell, or lacks the program
 	case namesRank && cause.Rank == rank:
 		// The rank is the cause, but may still run because it is only stalled or silent.
@@ -472,7 +485,7 @@ func (s *State) advanceAttempt(w *world, pauseNs int64) {
 
 		rec.Stop = 0
 		rec.Restarting = musterv1.RestartPolicy_RANKS_UNSPECIFIED
-		rec.LostSinceNs = 0
+		rec.LostSinceNs, rec.AwaitsRoom = 0, false
 		rec.Stalled, rec.Slow = nil, nil
 		addEarlierCause(rec, rec.FirstCause)
 		rec.FirstCause = nil
@@ -484,9 +497,12 @@ func (s *State) advanceAttempt(w *world, pauseNs int64) {
 func (s *State) renewRanks(w *world, ranks []uint32) {
 	for _, rank := range ranks {
 		slot, rec := s.lookup(id.Worker(w.rec.World, rank))
-		if rec.isHosted() {
+		switch {
+		case rec.isHosted() && replacesInPlace(w, rec): // the episode has let it wait on
+			s.restartInPlace(w, rank)
+		case rec.isHosted():
 			s.restartRank(w, rank)
-		} else if !rec.isAlive() {
+		case !rec.isAlive():
 			s.dropMember(w, slot)
 			s.noteMemberRemoval(w)
 		}
@@ -524,10 +540,10 @@ func (s *State) vacateClosedHosts(w *world) {
 	}
 }
 
-// drainedHost returns a draining host on which w still has a place, or nil if there is none.
+// drainedHost returns a host of w whose drain stops w, or nil if there is none.
 func (s *State) drainedHost(w *world) *host {
 	for _, p := range w.places.Values() {
-		if h := s.hostAt(p.Host); h.isDraining() {
+		if h := s.hostAt(p.Host); s.drainStops(h, w) {
 			return h
 		}
 	}

@@ -156,8 +156,8 @@ func (s *State) retryRefusedRanks(w *world, rank uint32) {
 
 // mustMoveOffHost reports whether the ranks of w on h must move in its episode. They must if h is
 // drained or about to be, or if the episode began because h could not start a rank. h may be nil.
-func (w *world) mustMoveOffHost(h *host) bool {
-	if h.isDraining() || w.movesFrom(h) {
+func (s *State) mustMoveOffHost(w *world, h *host) bool {
+	if s.drainStops(h, w) || w.movesFrom(h) {
 		return true
 	}
 	c := w.rec.FirstCause
@@ -174,9 +174,10 @@ func (w *world) mustMoveOffHost(h *host) bool {
 // maxHostsWithoutUser is the number of refusing hosts at which a world gives up.
 const maxHostsWithoutUser = 256
 
-// isMissingUserExit reports whether an exit says that the host lacks the Unix user of w.
+// isMissingUserExit reports whether an exit says that the host lacks an account for w: its Unix
+// user, or one that the agent shares with people other than administrators.
 func isMissingUserExit(w *world, exit *musterv1.Exit) bool {
-	return exit.GetNoUser() && w.rec.UnixUser != ""
+	return exit.GetNoUser() && (w.rec.UnixUser != "" || w.rec.FromNonAdmin)
 }
 
 // hostLacksUser applies the refusal of a host that lacks the Unix user of w. The place moves to
@@ -245,12 +246,19 @@ func (s *State) couldRunOnHostsWithUser(w *world) bool {
 
 // describeMissingUser returns why a world fails after the last refusal of its Unix user.
 func describeMissingUser(w *musterv1.WorldRecord, last *host, exit *musterv1.Exit) string {
-	reason := clip(fmt.Sprintf("too few hosts can run programs as the Unix user %s: on %s, %s",
-		w.UnixUser, last.name, clip(exit.Failure)))
+	reason := clip(fmt.Sprintf("too few hosts can run %s: on %s, %s", describeAccount(w), last.name, clip(exit.Failure)))
 	if others := len(w.HostsWithoutUser) - 1; others > 0 {
 		reason = clip(fmt.Sprintf("%s; %s refused it, too", reason, plural(uint32(others), "other host")))
 	}
 	return reason
+}
+
+// describeAccount returns what a host cannot run if it has refused the account of a world.
+func describeAccount(w *musterv1.WorldRecord) string {
+	if w.UnixUser == "" {
+		return "the programs of " + w.Owner
+	}
+	return "programs as the Unix user " + w.UnixUser
 }
 
 // hostsWithoutUser returns the hosts that w could have if they had its Unix user.

@@ -190,7 +190,7 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 			"a rank of job %s needs another host, and would start there before it has ended: restart all ranks", w.rec.World)
 	}
 	for _, rank := range ranks {
-		s.restartRank(w, rank)
+		s.restartInPlace(w, rank)
 	}
 	s.vacateLostHosts(w)
 	s.takeBackUnsuitable(w.places.Values())
@@ -267,10 +267,22 @@ func (s *State) wouldSeparateRanks(w *world, ranks []uint32) bool {
 	return restartsInFirstPlace && s.outlivesMaster(w) && s.isAnyRunning(w, ranks)
 }
 
+// restartInPlace is restartRank for a rank that no stop has ended, so that its program may still
+// run (replacesInPlace).
+func (s *State) restartInPlace(w *world, rank uint32) {
+	_, rec := s.lookup(id.Worker(w.rec.World, rank))
+	mayStillRun := s.mayExecute(w, s.hostOf(w, rank), rec) && !s.isUnheard(w, rec)
+	s.restartRank(w, rank)
+	if mayStillRun {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.RestartedInPlace = s.core.Number })
+	}
+}
+
 // restartRank gives a rank a new incarnation that its host must start. The host first ends the
 // earlier incarnation.
 func (s *State) restartRank(w *world, rank uint32) {
 	slot, present := s.lookup(id.Worker(w.rec.World, rank))
+	s.giveUpIfUnheard(w, present)
 	if present.isAlive() {
 		s.supersede(w, present)
 	} else { // its end has had an event already

@@ -364,6 +364,8 @@ func (s *State) runJobAgain(j *job, logins []*musterv1.ImageLogin) *musterv1.Out
 	}
 	signed := j.asWorld() // has the owner for createJob
 	signed.Unprivileged = j.rec.Unprivileged || rights.rerunsUnprivileged(signed.UnixUser)
+	s.noteOrigin(signed)
+	signed.FromNonAdmin = signed.FromNonAdmin || j.rec.FromNonAdmin
 
 	// The job stays with its team, so the rest is checked and done for that team.
 	s.entry.rights.Team = j.rec.Team

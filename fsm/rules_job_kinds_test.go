@@ -72,7 +72,7 @@ var troubles = map[string]func(r *jobRun){
 			r.do("exited W/0 code=3 as=root")
 		}
 	},
-	"drain":          func(r *jobRun) { r.do("drain a as=root") },
+	"drain":          func(r *jobRun) { r.do("drain a all=yes as=root") },
 	"planned drain":  func(r *jobRun) { r.planDrain("") },
 	"backfill drain": func(r *jobRun) { r.planDrain("backfill=yes") }, // no job ends in time
 	"preemption":     func(r *jobRun) { r.do("upsert urgent shape=1 exec gpus=4 priority=5 as=root") },

@@ -313,6 +313,7 @@ func (s *State) settleRoles(j *job) {
 		s.noteRoleProgress(r)
 	}
 	s.followRequeue(j)
+	s.spreadRestoreHold(j)
 	s.settleDeferredRoles(j)
 	s.startRoles(j) // It creates worlds. Ranks that await other roles start in the loop below.
 	s.closeJobEpisode(j)

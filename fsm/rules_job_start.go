@@ -157,6 +157,10 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		rec.UnixUser = jobRec.UnixUser
 		rec.OwnerSerial = jobRec.OwnerSerial
 		rec.Unprivileged = jobRec.Unprivileged
+		rec.FromNonAdmin = jobRec.FromNonAdmin
+		if r.job.follows(worldsKnowTheirOrigin) {
+			rec.Rules = jobRec.Rules
+		}
 		rec.Requeues = jobRec.Requeues
 		rec.PriorityByAllowance = jobRec.PriorityByAllowance
 		rec.Labels = labels
@@ -272,13 +276,7 @@ func (s *State) startAwaitingReplicas(r *role) {
 		}
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			rec.AwaitsRoles = false
-			rec.AttemptSinceNs = s.core.ClockNs
-			if isStarting(rec.Condition) {
-				// The time in trouble counts from Condition.SinceNs too, so it is added up first.
-				rec.LostNs = s.timeInTrouble(rec)
-				rec.Condition.SinceNs, rec.Condition.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
-				rec.StartUsedNs = 0
-			}
+			s.renewStartTimeout(rec)
 		})
 		s.armTimer(TimerStart, w.rec)
 		s.scheduleSpawns(w)

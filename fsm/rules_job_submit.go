@@ -207,6 +207,7 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 		s.dropJob(replaced, "was replaced")
 	}
 	signed := s.entry.rights.signJob(spec)
+	s.noteOrigin(signed)
 	signed.Totals = &musterv1.Totals{Submitter: q.Submitter}
 	j := s.createJob(spec, signed, s.presentTerms(s.entry.rights.Team), awaited, failure)
 	if deferral != nil {
@@ -246,6 +247,7 @@ func (s *State) createJob(
 		UnixUser:     signed.UnixUser,
 		OwnerSerial:  signed.OwnerSerial,
 		Unprivileged: signed.Unprivileged,
+		FromNonAdmin: signed.FromNonAdmin,
 		Condition: &musterv1.Condition{
 			Status:      musterv1.Status_STATUS_PENDING,
 			SinceNs:     s.core.ClockNs,

@@ -117,6 +117,8 @@ type Effects struct {
 	Pool PoolChanges
 	// Restored reports that a restore has replaced the state.
 	Restored bool
+	// Revoked reports that an identity was revoked, which makes the existing backups outdated.
+	Revoked bool
 }
 
 // EndedWorld is a world that has ended, with the hosts that had its places or were reserved for it.
@@ -255,6 +257,9 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 	case *musterv1.Command_Tick: // the entry has moved the clock already
 		if c.Tick.GetPaused() {
 			s.beginGrace()
+		}
+		if c.Tick.GetStopping() {
+			s.extendLeases()
 		}
 		return &musterv1.Outcome{}
 	case *musterv1.Command_Join:

@@ -122,7 +122,7 @@ func (s *State) feedOfWorld(rec *musterv1.WorldRecord) *musterv1.Backlog {
 	return &musterv1.Backlog{
 		Generation: rec.Generation, World: rec.World, Team: rec.Team,
 		Url: rec.Spec.GetNotify(), Events: s.events.worlds[rec.Generation],
-		Notified: rec.Notified, Skipped: rec.NotifySkipped,
+		Notified: rec.Notified, Skipped: rec.NotifySkipped, FromNonAdmin: rec.FromNonAdmin,
 	}
 }
 

@@ -27,6 +27,8 @@ import (
 //   - The cluster keeps its id, its nodes, its identities and security, its audit events, the
 //     requests that it has answered, and its clock.
 //   - A GPU that has failed or returned since the save stays so (rules_failure_gpu_memory.go).
+//   - A job that has ended since the save stays ended (rules_log_restore_ends.go). One that may
+//     have run since then is held (rules_log_restore_holds.go).
 //   - Numbers, generations and the version of the rules never decrease. A new epoch begins, and
 //     the generations leave a gap (rules_log_restore_numbers.go).
 //   - The times of the file move to the cluster's clock, so a timer has as much time left as when
@@ -165,26 +167,37 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 	if s.isBeingRebuiltFrom(file) {
 		identities = s.restoreAccess(file)
 	}
-	presentHosts := s.pool.byName
+	seen := s.asWitness(file)
 	s.replaceByFile(file, begin.UnixMicros)
 	s.hashRestoredFile(c.GetTrailer())
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RESTORED, Text: "the state was restored from a file"})
-	s.reviewAllowances()   // the file may have followed older rules
-	s.removeRevokedHosts() // the file may have hosts whose identities were revoked later
-	s.keepGPUVerdicts(presentHosts)
-	s.expireAllowances()
-
-	members := s.recs.len() - len(s.free)
-	out := &musterv1.Outcome{Body: &musterv1.Outcome_Restore{Restore: &musterv1.RestoreStateResponse{
+	answer := &musterv1.RestoreStateResponse{
 		Number:        s.core.Epoch,
-		Worlds:        uint32(len(s.worlds)),
-		Procs:         uint32(members - len(s.pool.hosts)),
 		Identities:    uint32(len(identities)),
 		IdentityNames: identities[:min(len(identities), maxNotes)],
-	}}}
+	}
+	s.awaitForgottenRuns(seen)
+	s.reviewRestoredJobs(seen, answer)
+	s.reviewAllowances()   // the file may have followed older rules
+	s.removeRevokedHosts() // the file may have hosts whose identities were revoked later
+	s.holdJobsOf(s.revokedOwners())
+	s.keepGPUVerdicts(seen.pool.byName)
+	s.expireAllowances()
+	if s.follows(RestoresHoldJobs) {
+		s.settleRestoredJobs(seen, answer)
+	} else {
+		answer.Worlds, answer.Procs = s.countWorldsAndProcs()
+	}
+
+	out := &musterv1.Outcome{Body: &musterv1.Outcome_Restore{Restore: answer}}
 	s.rememberRequest(begin.Meta.GetId(), restoreSum(begin), out, s.core.Number)
 	s.entry.effects.Restored = true
 	return out
+}
+
+func (s *State) countWorldsAndProcs() (worlds, procs uint32) {
+	members := s.recs.len() - len(s.free)
+	return uint32(len(s.worlds)), uint32(members - len(s.pool.hosts))
 }
 
 // isBeingRebuiltFrom reports whether this cluster is unused, and secured with the same secret as
@@ -211,6 +224,7 @@ func (s *State) replaceByFile(file *State, unixMicros uint64) {
 	file.entry, file.digest = s.entry, s.digest
 	*s = *file
 
+	s.beginGrace()
 	s.shiftTimes(shiftNs)
 	s.lastReport.setAll(s.core.ClockNs) // a new lease for every member; a loaded state has no free slots
 	if leavesVersion1 {
@@ -243,7 +257,6 @@ func continueCore(core, present *musterv1.CoreRecord, unixMicros uint64) {
 	core.RestoreEpoch = core.Epoch
 	core.LastRequestDropped = core.Epoch
 
-	core.GraceUntilNs = core.ClockNs + core.Settings.GetGraceNs()
 	core.BareTermStarts = 0
 	core.Brake = nil // every member has a new lease, so none is silent
 }
@@ -315,6 +328,7 @@ func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 	shiftIfSet(&rec.PlacedNs, ns)
 	shiftIfSet(&rec.ChargedNs, ns)
 	shiftIfSet(&rec.SavedNs, ns)
+	shiftIfSet(&rec.ResumedNs, ns)
 	if rec.Totals != nil {
 		shiftIfSet(&rec.Totals.BilledNs, ns)
 	}
@@ -385,6 +399,7 @@ func shiftStop(op *stop, ns int64) {
 }
 
 func shiftHost(rec *musterv1.HostRecord, ns int64) {
+	shiftIfSet(&rec.FormerLeaseEndNs, ns)
 	for _, g := range rec.Gpus {
 		for _, t := range gpuTimes(g) {
 			shiftNonZero(t, ns)

@@ -115,6 +115,7 @@ type waitingNeed struct {
 // needOfWaiting returns the room that w lacks. w must have a vacant place.
 func (s *State) needOfWaiting(w *world) waitingNeed {
 	need := waitingNeed{asks: demandOf(w), places: len(w.vacant), perPoolHost: maxPerHost, perOwnHost: 1}
+	need.asks.tellsStopped = s.follows(hostsAreRemembered)
 	if !s.follows(LeaderSchedules) {
 		return need
 	}
@@ -139,6 +140,8 @@ type demand struct {
 	Demand
 	ranks     int  // in the place
 	inDevices bool // the spec asks for devices, not for GPUs; only older texts depend on this
+	// tellsStopped is true if a host that has left does not count as lost.
+	tellsStopped bool
 }
 
 // demandOf returns the demand of the largest place of w.
@@ -311,6 +314,7 @@ const (
 	isDraining
 	isSetAside // the host is unwell
 	isLostHost
+	isStoppedHost
 	isReservedHost // for other worlds
 	lacksUnixUser
 	lacksPath
@@ -345,6 +349,8 @@ func (s *State) whyClosed(h *host) obstacle {
 func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
 	need := d.Each.Times(d.ranks)
 	switch {
+	case h.hasLeft && d.tellsStopped:
+		return isStoppedHost
 	case h.closed == isLostHost:
 		return isLostHost
 	case h.isReserved() && !own:
@@ -400,6 +406,8 @@ func (s *State) printObstacle(d *demand, o obstacle) string {
 	switch o {
 	case isLostHost:
 		return "lost"
+	case isStoppedHost:
+		return "down"
 	case isReservedHost:
 		return s.jobText("reserved for other worlds")
 	case isCordoned:

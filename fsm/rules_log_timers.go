@@ -43,26 +43,27 @@ type TimerKind uint8
 
 // Kinds of timers.
 const (
-	TimerMember     TimerKind = iota // a member's lease, or the retention of a lost host; Slot, ID = incarnation
-	TimerStart                       // a world's start timeout; ID = generation
-	TimerEviction                    // a world's eviction timeout; ID = generation
-	TimerStop                        // a stop operation's deadline; ID = operation
-	TimerRetention                   // an ended world's retention; ID = generation
-	TimerDelivery                    // a member's oldest pending order; Slot, ID = incarnation
-	TimerPause                       // the pause before a world's next attempt; ID = generation
-	TimerLost                        // the time for a world's lost ranks to return; ID = generation
-	TimerFinish                      // the time for a world's last ranks to complete; ID = generation
-	TimerStall                       // the time to find out which rank of a world has stalled; ID = generation
-	TimerPlacement                   // the rest of a pass of version 1, due at once; ID = CoreRecord.PlaceFrom
-	TimerWarning                     // the warning before a world's time limit; ID = generation
-	TimerTimeLimit                   // a world's time limit; ID = generation
-	TimerPreemption                  // the time for a preempted world to save; ID = generation
-	TimerGrowth                      // the time for an elastic world to save for the first time; ID = generation
-	TimerOverstay                    // the end of a stop that was cut for one of its worlds; ID = generation
-	TimerIdle                        // the time for which a world may keep hosts without running; ID = generation
-	TimerDrain                       // a planned drain; ID = the host's number
-	TimerWorldStop                   // the deadline of a world in a stop that it shares with others; ID = generation
-	TimerLateHosts                   // the time for which a world avoids its late hosts; ID = generation
+	TimerMember       TimerKind = iota // a member's lease, or the retention of a lost host; Slot, ID = incarnation
+	TimerStart                         // a world's start timeout; ID = generation
+	TimerEviction                      // a world's eviction timeout; ID = generation
+	TimerStop                          // a stop operation's deadline; ID = operation
+	TimerRetention                     // an ended world's retention; ID = generation
+	TimerDelivery                      // a member's oldest pending order; Slot, ID = incarnation
+	TimerPause                         // the pause before a world's next attempt; ID = generation
+	TimerLost                          // the time for a world's lost ranks to return; ID = generation
+	TimerFinish                        // the time for a world's last ranks to complete; ID = generation
+	TimerStall                         // the time to find out which rank of a world has stalled; ID = generation
+	TimerPlacement                     // the rest of a pass of version 1, due at once; ID = CoreRecord.PlaceFrom
+	TimerWarning                       // the warning before a world's time limit; ID = generation
+	TimerTimeLimit                     // a world's time limit; ID = generation
+	TimerPreemption                    // the time for a preempted world to save; ID = generation
+	TimerGrowth                        // the time for an elastic world to save for the first time; ID = generation
+	TimerOverstay                      // the end of a stop that was cut for one of its worlds; ID = generation
+	TimerIdle                          // the time for which a world may keep hosts without running; ID = generation
+	TimerDrain                         // a planned drain; ID = the host's number
+	TimerWorldStop                     // the deadline of a world in a stop that it shares with others; ID = generation
+	TimerLateHosts                     // the time for which a world avoids its late hosts; ID = generation
+	TimerPredecessors                  // the pause of the runs that a world has given up; ID = generation
 
 	timerKinds // the number of kinds
 )
@@ -146,6 +147,9 @@ func (s *State) deadlineOfWorldTimer(t Timer) (atNs int64, ok bool) {
 // that may have made members look for another leader.
 func (s *State) beginGrace() {
 	s.core.GraceUntilNs = s.core.ClockNs + s.core.Settings.GetGraceNs()
+	if s.follows(runsArePaused) {
+		s.core.GraceBeganNs = s.core.ClockNs
+	}
 }
 
 // withGrace postpones a deadline to the end of the latest grace, if that is later. It adds at most

@@ -37,6 +37,17 @@ func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate
 // gates of version 3 or later, since older jobs have not stored their version.
 func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
 
+// wasSubmittedUnder reports whether the behaviour of a gate applied when a world or its job was
+// submitted. It works only for gates of version 8 or later.
+func wasSubmittedUnder(rec *musterv1.WorldRecord, gate uint32) bool { return rec.Rules >= gate }
+
+// noteOrigin stores in a new record what later rules must know about its submission.
+func (s *State) noteOrigin(rec *musterv1.WorldRecord) {
+	if s.follows(worldsKnowTheirOrigin) {
+		rec.Rules, rec.FromNonAdmin = s.core.MachineVersion, !s.entry.rights.IsAdmin()
+	}
+}
+
 // refuseVersion1 refuses a request that the rules of version 1 do not support.
 func refuseVersion1() *musterv1.Outcome {
 	return refuse(musterv1.Reason_REASON_UNSUPPORTED,
@@ -56,6 +67,40 @@ func refuseVersion5() *musterv1.Outcome {
 }
 
 // Version 8 is open. Its gates go here.
+const (
+	// Before, a rank on a lost host was replaced while it ran, and after 30 s at the latest.
+	runsArePaused = version8
+)
+
+// The gates of version 8 for the maintenance of hosts.
+const (
+	// Before, every drain stopped all worlds of its host.
+	drainsWait = version8
+	// Before, an open host was forgotten when it left, and a cordoned one after the retention.
+	hostsAreRemembered = version8
+	// Before, no request could remove a host.
+	hostsMayBeRemoved = version8
+)
+
+// The gates of version 8 for recovery.
+const (
+	// Before, a restore undid the ends of jobs, and started the jobs of the backup without a hold.
+	RestoresHoldJobs = version8
+	// Before, a new cluster ended the ranks of an earlier one, and refused their passes for good.
+	strangersKeepRanks = version8
+)
+
+// The gates of version 8 for safe defaults.
+const (
+	// Before, a world stored neither its version of the rules nor whether an administrator owned it.
+	worldsKnowTheirOrigin = version8
+	// Before, the eviction timeout stopped the healthy ranks of a world with --on-failure keep.
+	keptRanksRunOn = version8
+	// Before, programs could write anywhere in their image.
+	imagesAreReadOnly = version8
+	// Before, the waiting jobs of a revoked identity started as usual.
+	revocationsHoldJobs = version8
+)
 
 // The gates of version 7.
 const (

@@ -197,10 +197,10 @@ func init() {
 		},
 		shift: func(rec *musterv1.WorldRecord) (times worldTimes) {
 			if p := rec.Preemption; p != nil {
-				times[0], times[1] = &p.SinceNs, &p.DeadlineNs
+				times = append(times, &p.SinceNs, &p.DeadlineNs)
 			}
 			if m := rec.Move; m != nil {
-				times[2], times[3] = ifSet(&m.SinceNs), ifSet(&m.NoticeDueNs)
+				times = append(times, ifSet(&m.SinceNs), ifSet(&m.NoticeDueNs))
 			}
 			return times
 		},
@@ -257,6 +257,19 @@ func init() {
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			return worldTimes{endOfLatePause(rec)}
 		},
+	}, {
+		kind:     TimerPredecessors,
+		brake:    waitsForBrake, // after a restore, it reads which hosts are lost
+		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Predecessors }),
+		deadline: (*State).predecessorsDeadline,
+		act:      onLiving((*State).dropPausedPredecessors),
+		explain:  fixedText("its earlier runs on a silent host are paused, so that their successors may start"),
+		shift: func(rec *musterv1.WorldRecord) (times worldTimes) {
+			for _, p := range rec.Predecessors {
+				times = append(times, &p.PausedByNs)
+			}
+			return times
+		},
 	}}
 }
 
@@ -293,9 +306,8 @@ func fixedText(text string) func(*musterv1.WorldRecord, int64) string {
 	return func(*musterv1.WorldRecord, int64) string { return text }
 }
 
-// worldTimes points to times in the record of a world. Unused elements are nil. It is an array
-// because a slice would be allocated.
-type worldTimes [4]*int64
+// worldTimes points to times in the record of a world. An element is nil if its time is not set.
+type worldTimes []*int64
 
 // ifSet is for a time in which 0 means none. It returns nil for 0, so that a restore does not set
 // that time.

@@ -59,7 +59,7 @@ func TestWorldTimers_CoverDue(t *testing.T) {
 func TestWorldTimers_ShiftEveryTime(t *testing.T) {
 	const by = 1000
 	durations := []string{
-		"gpu_cause.exit.usage", "slow", "totals.latest_run", "late_hosts.pause_ns",
+		"gpu_cause.exit.usage", "slow", "totals.latest_run", "late_hosts.pause_ns", "paused_ns", "predecessors.lease_ns",
 		"spec", "timeouts", "pause_ns", "step_time_ns", "lost_ns", "start_used_ns", "stalled.progress", "ran_ns", "idled_ns",
 		"first_cause.exit.usage", "earlier_causes.exit.usage", "totals.earlier_ran_ns", "save_interval_ns", "submitted",
 	}

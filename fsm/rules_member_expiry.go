@@ -130,6 +130,9 @@ func (s *State) loseHostAndRanks(slot Slot, present *record, health musterv1.Hea
 		if !rank.isHosted() {
 			continue
 		}
+		if w.rec.Stop != 0 {
+			s.giveUpRun(w, rank)
+		}
 		if rank.programJoined {
 			if isLost(rank) { // the program was lost before its host
 				s.replaceMember(w, rankSlot, s.handedBackToHost(rank))
@@ -262,6 +265,9 @@ func (s *State) applyBrake(c *musterv1.BrakeChange) *musterv1.Outcome {
 // applyReleaseAlarm releases the brake at the request of an operator.
 func (s *State) applyReleaseAlarm(q *musterv1.ReleaseAlarmRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
+		if q.GetNewCluster() && s.follows(strangersKeepRanks) {
+			return s.declareNew()
+		}
 		if !s.Braked() {
 			return refuse(musterv1.Reason_REASON_CONTRADICTS,
 				"the mass-expiry brake is not on: there is nothing to release")

@@ -99,6 +99,9 @@ func (s *State) scheduleSpawnsIf(w *world, isChosen func(*musterv1.PlaceRecord) 
 			duePlaces = 1
 		}
 	}
+	if s.follows(runsArePaused) && !w.rec.WaitsForHosts && w.alive.all == 0 && w.places.Len() > 0 {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.WaitsForHosts = true }) // it is from older rules
+	}
 	w.places.Scan(func(place uint32, p *musterv1.PlaceRecord) bool {
 		if place >= duePlaces {
 			return false
@@ -110,10 +113,11 @@ func (s *State) scheduleSpawnsIf(w *world, isChosen func(*musterv1.PlaceRecord) 
 	})
 }
 
-// mayOrderSpawns reports whether w has a spec, and waits for no stop, pause or role of its job.
+// mayOrderSpawns reports whether w has a spec, and waits for no stop, pause, predecessor or role of
+// its job. After a restore it may also wait for its hosts or for its release.
 func (w *world) mayOrderSpawns() bool {
-	isWaiting := w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 || w.rec.AwaitsRoles
-	return w.rec.Spec != nil && !isWaiting
+	isWaiting := w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 || w.rec.AwaitsRoles || w.rec.AfterRestore != 0
+	return w.rec.Spec != nil && !isWaiting && len(w.rec.Predecessors) == 0
 }
 
 // refreshMasterAddress stores where the processes of w meet, which is at the machine of rank 0. An

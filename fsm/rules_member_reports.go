@@ -318,6 +318,12 @@ func (s *State) applyHello(hello *musterv1.Hello) *musterv1.Outcome {
 	for _, run := range hello.Ranks {
 		verdicts.add(s.applyHelloRun(run, proven))
 	}
+	for _, member := range hello.Members {
+		isHost := member.Proc.GetRole() == musterv1.Role_ROLE_HOST && proven[id.SeatOf(member.Proc)]
+		if h := s.hostAt(member.Proc.GetRank()); isHost && !member.Again && s.hostRecord(h).isAlive() {
+			s.dropEndedPredecessors(h, member, hello.Ranks)
+		}
+	}
 	return verdicts.outcome()
 }
 
@@ -340,8 +346,13 @@ func (s *State) applyHelloMember(member *musterv1.HelloMember, proven map[id.Sea
 	if member.Proc.GetRole() == musterv1.Role_ROLE_HOST && !member.Again {
 		s.endVanishedRuns(member, isFirstHello)
 		s.declareFeatures(member)
+		if h := s.hostAt(member.Proc.GetRank()); h != nil {
+			s.reviewPausing(h)
+			s.endExtension(h, member)
+		}
 		if isFirstHello {
 			s.takeBackUnreceived(member)
+			s.reviewRestoredRuns(member)
 		}
 		s.noteUnwell(member)
 		s.noteSurvivors(member)
@@ -428,7 +439,12 @@ func (s *State) applyStarted(host *musterv1.ProcRef, started *musterv1.Started) 
 		Capped:       started.GetCapped(),
 		LogFileError: started.GetLogFileError(),
 	}
-	return s.applyRunReport(run, s.isHostOfRun(host, run.Proc, run.Order))
+	byItsHost := s.isHostOfRun(host, run.Proc, run.Order)
+	v := s.applyRunReport(run, byItsHost)
+	if v == nil && byItsHost {
+		s.noteResumed(s.worlds[run.Proc.GetWorld()], started.GetPausedNs())
+	}
+	return v
 }
 
 // applyExited applies the report of a host that a program has ended, or could not be started.

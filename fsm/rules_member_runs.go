@@ -51,7 +51,13 @@ func (s *State) applyRunReport(run *musterv1.HeldRank, byItsHost bool) *musterv1
 	v := s.HeldVerdict(run.GetProc(), run.GetOrder())
 	if v == nil && byItsHost {
 		s.updatePresentRun(m, run)
-		return nil
+		if run.Exit != nil || s.holdsRank(m, run.Order) {
+			return nil
+		}
+		// The host has returned during a stop that no longer waits for it.
+		_, rec := s.lookup(m)
+		s.giveUpRun(s.worlds[m.World], rec)
+		return &musterv1.Verdict{Proc: m.Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED, HeldOrder: run.Order, Replaced: true}
 	}
 	if run.Exit != nil {
 		if byItsHost {
@@ -60,8 +66,9 @@ func (s *State) applyRunReport(run *musterv1.HeldRank, byItsHost bool) *musterv1
 		return nil // the program has ended, so the reporter has nothing to end
 	}
 	if v == nil { // the run is present, but another host has it
-		return &musterv1.Verdict{Proc: m.Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED, HeldOrder: run.Order}
+		v = &musterv1.Verdict{Proc: m.Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED, HeldOrder: run.Order}
 	}
+	v.Replaced = s.mayHaveSuccessor(m, run.Order, byItsHost)
 	return v
 }
 
@@ -109,7 +116,7 @@ func (s *State) updatePresentRun(m id.Seat, run *musterv1.HeldRank) {
 	}
 	s.noteLogFile(w, rec, run.LogFileError)
 	if run.Exit != nil {
-		s.rankEnded(w, slot, rec, run.Exit)
+		s.rankEnded(w, slot, s.readmitForRefusal(w, slot, rec, run), run.Exit)
 		return
 	}
 	if isNewStart {
@@ -122,6 +129,21 @@ func (s *State) updatePresentRun(m id.Seat, run *musterv1.HeldRank) {
 	if programRuns && wasLostWithHost && w.rec.Stop == 0 {
 		s.rankReturned(w, slot, rec)
 	}
+}
+
+// readmitForRefusal undoes the loss of a rank whose host returns and refuses to start it. So the
+// rank moves as if the host had never been silent, and does not fail. It returns the new record.
+func (s *State) readmitForRefusal(w *world, slot Slot, present *record, run *musterv1.HeldRank) *record {
+	exit := run.Exit
+	isRefusal := exit.Unfit || s.isUnwellExit(exit) || s.isLateExit(exit) || isMissingUserExit(w, exit)
+	hasStarted := run.Started || present.assigned() == musterv1.Assignment_STATE_STARTED
+	if !w.rec.WaitsForHosts || w.rec.Stop != 0 || !isLostWithHost(present) || hasStarted || !isRefusal {
+		return present
+	}
+	rec := present.clone()
+	rec.setHealth(musterv1.Health_HEALTH_UNSPECIFIED, "")
+	s.replaceMember(w, slot, rec)
+	return rec
 }
 
 // rankStarted notes that the program of a rank runs, and returns the new record. The rank becomes
@@ -209,6 +231,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	}
 
 	s.cancelSpawn(w, present)
+	s.followUndoneStop(w, present, reported)
 	exit, causeExit := s.exitsToStore(w, present, reported, refused)
 	s.keepUsageOfRun(w, exit.Usage)
 	text := clip(s.describeEnd(w, exit))

@@ -76,14 +76,10 @@ func (s *State) grantsBackfill(h *host, q *musterv1.ScheduleHostRequest) bool {
 // cordonByRule cordons a host that is uncordoned. If the host has a planned drain, that stays.
 func (s *State) cordonByRule(h *host, reason string) {
 	next := &musterv1.Scheduling{State: musterv1.Scheduling_STATE_CORDONED, Reason: reason}
-	if atNs, isPlanned := h.drainAt(); isPlanned {
-		next.DrainByNs = max(atNs-s.core.ClockNs, 1)
-		next.DrainGraceNs = h.rec.Scheduling.DrainGraceNs
-		next.IsOutOfService = true
-		if s.follows(cordonsKeepTheirReason) {
-			next.Reason, next.Caller = h.rec.Scheduling.Reason, h.rec.Scheduling.Caller
-			next.Cordon = &musterv1.Scheduling_Cordon{Reason: clip(reason)}
-		}
+	s.keepDeadline(h, next)
+	if h.awaitsDrain() && s.follows(cordonsKeepTheirReason) {
+		next.Reason, next.Caller = h.rec.Scheduling.Reason, h.rec.Scheduling.Caller
+		next.Cordon = &musterv1.Scheduling_Cordon{Reason: clip(reason)}
 	}
 	s.putScheduling(h, next)
 }

@@ -74,6 +74,7 @@ func (s *State) changeDeferral(w *world, change deferralChange) bool {
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Deferral = next })
 	s.dropGrowth(w)
+	s.endRestoreHold(w)
 	if MayAskForHosts(w.rec) && len(w.vacant) > 0 {
 		s.rejoinQueue(w)
 	}
@@ -219,6 +220,9 @@ func describeDeferral(d *musterv1.Deferral) string {
 }
 
 func describeHold(h *musterv1.Hold) string {
+	if h.ByRestore {
+		return "is held after a restore, since it may have run after the backup"
+	}
 	if h.Holder == "" {
 		return "is held until it is released"
 	}

@@ -18,6 +18,7 @@ import (
 //	a job of roles, or a replica        the whole job, since its roles wait together
 //	an array                            all its tasks, present and future
 //	a task, or an array with indexes    those tasks
+//	none, with release_restored         all jobs that a restore has held (rules_log_restore_holds.go)
 //
 // Only a world can differ from its array. So a named task that has no world yet gets one now
 // (rules_job_throttle.go).
@@ -52,6 +53,8 @@ func (s *State) permitDefer(r Rights, q *musterv1.DeferRequest) *musterv1.Refusa
 		verb = "hold"
 	case q.GetRelease() != nil:
 		verb = "release"
+	case q.GetReleaseRestored() != nil && s.follows(RestoresHoldJobs):
+		return r.permitIf(r.hasRole(roleUser), "release jobs", roleOperator)
 	}
 	return rewordForJob(s.permitChangeOfName(r, verb, q.GetName()))
 }
@@ -62,6 +65,9 @@ func (s *State) applyDefer(q *musterv1.DeferRequest) *musterv1.Outcome {
 		if !s.follows(jobsMayBeDeferred) {
 			return refuse(musterv1.Reason_REASON_UNSUPPORTED,
 				"this requires rules of version 7; see 'muster cluster upgrade-check'")
+		}
+		if q.GetReleaseRestored() != nil && s.follows(RestoresHoldJobs) {
+			return s.releaseRestored()
 		}
 		selected, refusal := s.selectToDefer(q.GetName(), q.GetGeneration(), q.GetTasks())
 		if refusal != nil {
@@ -187,6 +193,7 @@ func (r Rights) signHold(asked *musterv1.Hold, owner string) *musterv1.Hold {
 	if asked == nil {
 		return nil
 	}
+	// Omits ByRestore: only a restore sets it.
 	hold := &musterv1.Hold{Kind: musterv1.Hold_KIND_USER, Reason: clipTo(asked.Reason, MaxHoldReason), Holder: r.owner()}
 	isForOther := asked.Kind == musterv1.Hold_KIND_UNSPECIFIED && r.owner() != owner
 	switch {

@@ -22,12 +22,19 @@ import (
 //	open           go on                                               changeHostScheduling
 //	cordoned       go on                                               changeHostScheduling
 //	planned drain  go on, or move after a save, until the deadline     planDrain, rules_pool_moves.go
-//	draining       stop, and with a restart policy start elsewhere     drainHost
+//	waiting drain  move if they have asked for restarts, or go on      drainStops
+//	full drain     stop, and with a restart policy start elsewhere     drainHost
 //
-// A planned drain is stored as a cordon with a deadline, at which it becomes a drain. Until then, a
-// world leaves the host only where that loses no work: at its end, or at the end of a save. Any
-// request for the whole host without a deadline withdraws the plan. With backfill, the host takes
-// short worlds meanwhile (rules_pool_backfill.go).
+// A drain waits unless its request has stop_all or a deadline, so that nobody ends a job by
+// accident. To the worlds that it waits for, it is a cordon: its grace does not bind them either.
+//
+// A planned drain is stored as a cordon with a deadline, at which it becomes a full drain. Until
+// then, a world leaves the host only where that loses no work: at its end, or at the end of a save.
+// A cordon or an uncordon withdraws the plan. With backfill, the host takes short worlds meanwhile
+// (rules_pool_backfill.go).
+//
+// A waiting drain and a deadline add up, in either order. For example, after `drain --by 4h` and a
+// plain `drain`, a job with --restart moves at once, and a batch job has four hours to end.
 //
 // A drain is a fault of the host, so it uses none of a world's restarts. A world whose ranks on the
 // host have all ended only loses its places there, and goes on. Ranks that have not started leave
@@ -38,13 +45,14 @@ import (
 // and a drained world would move to the next host of the list.
 //
 // These scripts in testdata show the rules: hosts_schedule.txt, hosts_drain_idle.txt,
-// hosts_drain_first.txt, max_grace_drain.txt, drain_by.txt, drain_self.txt and drain_lists.txt.
+// hosts_drain_first.txt, max_grace_drain.txt, drain_waits.txt, drain_by.txt, drain_self.txt and
+// drain_lists.txt.
 
 // MaxScheduledHosts limits the hosts that one request names. The answer about each is stored.
 const MaxScheduledHosts = 1000
 
-// applyScheduleHost cordons, drains or opens hosts. A request with a deadline plans a drain, and a
-// request that names GPUs applies only to those.
+// applyScheduleHost cordons, drains, opens or removes hosts. A request with a deadline plans a
+// drain, and a request that names GPUs applies only to those.
 func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		hosts, refusal := s.findScheduledHosts(q)
@@ -70,6 +78,10 @@ func (s *State) namesHostList(q *musterv1.ScheduleHostRequest) bool {
 
 func (s *State) plansDrain(q *musterv1.ScheduleHostRequest) bool {
 	return q.GetByNs() != 0 && s.follows(drainsMayBePlanned)
+}
+
+func (s *State) removesHosts(q *musterv1.ScheduleHostRequest) bool {
+	return q.GetRemove() && s.follows(hostsMayBeRemoved)
 }
 
 func (s *State) namesSingleGPUs(q *musterv1.ScheduleHostRequest) bool {
@@ -111,6 +123,10 @@ func (s *State) checkScheduleHost(hosts []*host, q *musterv1.ScheduleHostRequest
 			nanoseconds(timeout), q.GetState(), nanoseconds(maxTimeout))
 	}
 	switch {
+	case s.removesHosts(q):
+		return s.checkHostRemoval(hosts, q)
+	case s.declaresOff(q):
+		return s.checkOff(hosts, q)
 	case s.plansDrain(q):
 		return checkDrainPlan(q)
 	case s.namesSingleGPUs(q):
@@ -121,6 +137,9 @@ func (s *State) checkScheduleHost(hosts []*host, q *musterv1.ScheduleHostRequest
 
 // scheduleHosts applies a valid request, and returns the answer for each host.
 func (s *State) scheduleHosts(hosts []*host, q *musterv1.ScheduleHostRequest) (answers []*musterv1.ScheduleHostResponse) {
+	if s.removesHosts(q) {
+		return s.removeHostsOnRequest(hosts)
+	}
 	for _, h := range hosts {
 		switch {
 		case s.plansDrain(q):
@@ -129,6 +148,11 @@ func (s *State) scheduleHosts(hosts []*host, q *musterv1.ScheduleHostRequest) (a
 			s.scheduleGPUs(h, q)
 		default:
 			s.changeHostScheduling(h, q)
+		}
+	}
+	for _, h := range hosts {
+		if s.declaresOff(q) {
+			s.declareOff(h)
 		}
 	}
 	drainsNow := q.State == musterv1.Scheduling_STATE_DRAINING && !s.plansDrain(q)
@@ -144,7 +168,8 @@ func (s *State) scheduleHosts(hosts []*host, q *musterv1.ScheduleHostRequest) (a
 	for i, h := range hosts {
 		answers[i].Scheduling = shownScheduling(h.rec.Scheduling)
 		answers[i].Number = s.core.Number
-		if s.plansDrain(q) {
+		answers[i].AwaitedWorlds = s.awaitedWorlds(h)
+		if s.plansDrain(q) || h.drainWaits() {
 			answers[i].DrainInNs = int64(s.drainIn(h))
 		}
 	}
@@ -160,7 +185,7 @@ func shortenAnswers(answers []*musterv1.ScheduleHostResponse) {
 		if size <= MaxRequest {
 			continue
 		}
-		answer.Worlds = nil
+		answer.Worlds, answer.AwaitedWorlds = nil, nil
 		answer.Scheduling = proto.CloneOf(answer.Scheduling)
 		if c := answer.Scheduling; c != nil {
 			c.Reason, c.Caller, c.Cordon = "", "", nil
@@ -198,7 +223,13 @@ func (s *State) changeHostScheduling(h *host, q *musterv1.ScheduleHostRequest) {
 	present := h.rec.Scheduling
 	next := &musterv1.Scheduling{State: q.State, Reason: q.Reason, Caller: s.entry.caller}
 	s.keepReasons(h, next)
-	isRepeated := present.GetState() == next.State && present.GetReason() == clip(next.Reason)
+	isDrain := q.State == musterv1.Scheduling_STATE_DRAINING
+	next.Waits = isDrain && !q.StopAll && !h.isFullyDraining() && s.follows(drainsWait)
+	if next.Waits {
+		s.keepDeadline(h, next)
+	}
+	hasSameState := present.GetState() == next.State && present.GetWaits() == next.Waits
+	isRepeated := hasSameState && present.GetReason() == clip(next.Reason)
 	confirmsRule := present.GetForFailures() && s.follows(cordonsKeepTheirReason) // no rule reopens h then
 	if !isRepeated || confirmsRule || h.awaitsDrain() {
 		s.putScheduling(h, next)
@@ -208,15 +239,23 @@ func (s *State) changeHostScheduling(h *host, q *musterv1.ScheduleHostRequest) {
 	}
 }
 
-// hostOpened clears the failures of a host that an operator has opened. A host that has left stayed
-// known only because it was closed. So it is forgotten, unless one of its GPUs is still out.
+// keepDeadline carries the planned drain of h, if it has one, over to its next scheduling.
+func (s *State) keepDeadline(h *host, next *musterv1.Scheduling) {
+	if atNs, isPlanned := h.drainAt(); isPlanned {
+		next.DrainByNs = max(atNs-s.core.ClockNs, 1)
+		next.DrainGraceNs = h.rec.Scheduling.DrainGraceNs
+		next.IsOutOfService = true
+	}
+}
+
+// hostOpened clears the failures of a host that an operator has opened. If a host that has left
+// stayed known only because it was closed, it is forgotten, unless one of its GPUs is still out.
 func (s *State) hostOpened(h *host) {
 	s.acceptMissingGPUs(h)
 	if len(h.rec.Failures)+len(h.rec.SlowJobs) > 0 {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Failures, rec.SlowJobs = nil, nil })
 	}
-	hasLeft := s.hostRecord(h).health == musterv1.Health_HEALTH_STOPPED
-	if hasLeft && !slices.ContainsFunc(h.rec.Gpus, hasFaultOrCordon) {
+	if s.hasLeft(h) && !s.remembers(h) && !slices.ContainsFunc(h.rec.Gpus, hasFaultOrCordon) {
 		s.removeHost(h, "is forgotten")
 	}
 }
@@ -268,10 +307,42 @@ func SchedulingName(state musterv1.Scheduling_State) string {
 
 // Drains.
 
-// drainHost stops the worlds that run on a draining host, in one stop operation. It returns that
-// operation and the names of its worlds, or 0 and nil if there are none. A world that is stopping
-// already stays in its own operation, which the drain may shorten. graceNs is the time for each
-// program to end. If it is 0, each world has its own.
+// drainWaits reports whether h has a waiting drain. It returns false if h is nil.
+func (h *host) drainWaits() bool { return h.isDraining() && h.rec.Scheduling.Waits }
+
+// isFullyDraining reports whether h has a drain that stops all worlds.
+func (h *host) isFullyDraining() bool { return h.isDraining() && !h.drainWaits() }
+
+// drainStops reports whether h has a drain that takes w off the host. h may be nil.
+func (s *State) drainStops(h *host, w *world) bool {
+	return h.isDraining() && (!h.drainWaits() || s.mayBeMoved(w))
+}
+
+// mayBeMoved reports whether w or its job asksForRestarts, and so expects to be interrupted.
+func (s *State) mayBeMoved(w *world) bool {
+	if w.rec.Spec.GetRestart() == nil {
+		return s.jobThatMoves(w) != nil
+	}
+	return s.asksForRestarts(w.rec)
+}
+
+// awaitedWorlds returns the names of the running worlds that the waiting drain of h leaves alone.
+func (s *State) awaitedWorlds(h *host) (names []string) {
+	if !h.drainWaits() {
+		return nil
+	}
+	for _, p := range h.places {
+		if w := s.worlds[p.World]; w.rec.Stop == 0 && !s.drainStops(h, w) {
+			names = append(names, p.World)
+		}
+	}
+	return slices.Compact(names) // the places of a world are adjacent
+}
+
+// drainHost stops the worlds that the drain of h does not wait for, in one stop operation. It
+// returns that operation and the names of its worlds, or 0 and nil if there are none. A world that
+// is stopping already stays in its own operation, which the drain may shorten. graceNs is the time
+// for each program to end. If it is 0, each world has its own.
 func (s *State) drainHost(h *host, reason string, graceNs int64) (operation uint64, names []string) {
 	s.vacateEndedPlaces(h)
 	s.moveHeldBackPlaces(h)
@@ -283,7 +354,7 @@ func (s *State) drainHost(h *host, reason string, graceNs int64) (operation uint
 		}
 		w := s.worlds[p.World]
 		s.cutStop(w)
-		if w.rec.Stop != 0 || s.drainAwaitsAnswer(w, h) {
+		if w.rec.Stop != 0 || !s.drainStops(h, w) || s.drainAwaitsAnswer(w, h) {
 			continue
 		}
 		names = append(names, p.World)
@@ -372,12 +443,12 @@ func checkDrainPlan(q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
 	return nil
 }
 
-// planDrain applies a request with a deadline. It does not postpone a drain that has begun. Only an
+// planDrain applies a request with a deadline. It does not postpone a full drain. Only an
 // operator can postpone a planned drain, so a script on the host may repeat its request.
 func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) {
 	plannedNs, isPlanned := h.drainAt()
 	hostWouldPostpone := isPlanned && s.entry.rights.Role == roleHost && plannedNs <= s.core.ClockNs+q.ByNs
-	if h.isDraining() || hostWouldPostpone {
+	if h.isFullyDraining() || hostWouldPostpone {
 		return
 	}
 	plan := &musterv1.Scheduling{
@@ -388,6 +459,9 @@ func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) {
 		DrainGraceNs:   s.allowedDrainGrace(q.ProcTimeoutNs),
 		Backfill:       s.grantsBackfill(h, q),
 		IsOutOfService: s.isOutOfService(h),
+	}
+	if h.drainWaits() {
+		plan.State, plan.Waits = musterv1.Scheduling_STATE_DRAINING, true
 	}
 	s.keepReasons(h, plan)
 	s.putScheduling(h, plan)
@@ -427,8 +501,7 @@ func (s *State) beginDueDrains(numbers []uint32) {
 		}
 		h := s.hostAt(number)
 		plan := h.rec.Scheduling
-		// Omits SinceNs, SinceUnixMs, ForFailures, GraceNs, DrainByNs, DrainGraceNs, Backfill,
-		// IsOutOfService.
+		// Omits 9 fields.
 		s.putScheduling(h, &musterv1.Scheduling{
 			State: musterv1.Scheduling_STATE_DRAINING, Reason: plan.Reason, Caller: plan.Caller, Cordon: plan.Cordon,
 		})
@@ -445,5 +518,6 @@ func fitsDrainPlan(c *musterv1.Scheduling) bool {
 	if c.GetBackfill() && by == 0 {
 		return false
 	}
-	return by == 0 || c.State == musterv1.Scheduling_STATE_CORDONED
+	isWaitingDrain := c.GetState() == musterv1.Scheduling_STATE_DRAINING && c.Waits && !c.Backfill
+	return by == 0 || c.State == musterv1.Scheduling_STATE_CORDONED || isWaitingDrain
 }

@@ -21,7 +21,7 @@ func TestShortenAnswers_TheLongestListFitsInARecord(t *testing.T) {
 	list := &musterv1.ScheduleHostResponse{Number: maxNumber}
 	for range MaxScheduledHosts {
 		list.Hosts = append(list.Hosts, &musterv1.ScheduleHostResponse{
-			Scheduling: stored, Operation: maxNumber, Worlds: []string{caller}, Number: maxNumber, DrainInNs: maxTimeout,
+			Scheduling: stored, Operation: maxNumber, Worlds: []string{caller}, AwaitedWorlds: []string{caller}, Number: maxNumber, DrainInNs: maxTimeout,
 		})
 	}
 	shortenAnswers(list.Hosts)

@@ -31,14 +31,13 @@ import (
 //
 // Between joins, the hello of a host may change its features, its address and its survivors.
 //
-// A host that leaves loses its places, and its running ranks fail (hostLeft). The host is removed
-// at once, unless the state must remember a cordon, or a faulty or missing GPU. Such a host is
-// forgotten after the retention (forgetAt). So is a lost host, once it has no places.
-// rules_member_expiry.go decides when a host is lost.
+// A host that leaves loses its places, and its running ranks fail (hostLeft).
+// rules_member_expiry.go decides when a host is lost, and rules_pool_absent_hosts.go how long the
+// state remembers either kind.
 //
 // These scripts in testdata show the rules: hosts_pool.txt, hosts_restart.txt, hosts_rename.txt,
-// hosts_renamed.txt, hosts_taken_over.txt, hosts_reserved.txt, hosts_address.txt,
-// hosts_features.txt and hosts_forgotten.txt.
+// hosts_renamed.txt, hosts_taken_over.txt, hosts_reserved.txt, hosts_address.txt and
+// hosts_features.txt.
 
 // joinPool applies the join of a host. A repeated join gets the first answer again. applyJoin has
 // already drawn the number of the command.
@@ -48,16 +47,21 @@ func (s *State) joinPool(j *musterv1.JoinRequest) *musterv1.Outcome {
 	}
 	h := s.pool.byName[j.Machine]
 	present := s.hostRecord(h)
-	if present != nil && present.joinedWith(j.Nonce) {
+	hasLeft := h != nil && s.hasLeft(h) && s.follows(hostsAreRemembered)
+	if hasLeft && s.core.LastHostRemoval > j.Issued { // a late copy must not bring the host back
+		return s.refuseStaleHost(j)
+	}
+	if present != nil && present.joinedWith(j.Nonce) && !hasLeft {
 		return s.answerJoin(0, present)
 	}
 	if out := s.checkHostJoin(h, j); out != nil {
 		return out
 	}
+	s.forgetHostsOfOthers(j)
 	if renamed := s.renamedHost(j); renamed != nil {
 		return s.renameHost(renamed, j)
 	}
-	return s.admitHost(h, j)
+	return s.admitHost(s.pool.byName[j.Machine], j)
 }
 
 const (
@@ -133,6 +137,10 @@ func (s *State) checkFreeHostName(j *musterv1.JoinRequest, isRename bool) *muste
 	if isRename {
 		return nil // the pool does not grow
 	}
+	if len(s.pool.hosts) >= maxHosts && s.follows(hostsMayBeRemoved) {
+		return refuse(musterv1.Reason_REASON_FULL,
+			"the pool has reached its limit of %d hosts; remove unused ones with 'muster remove-host'", maxHosts)
+	}
 	if len(s.pool.hosts) >= maxHosts {
 		return refuse(musterv1.Reason_REASON_FULL, "there are %d hosts: let some leave", len(s.pool.hosts))
 	}
@@ -187,6 +195,7 @@ func (s *State) renamedHost(j *musterv1.JoinRequest) *host {
 // host that has the new name, and inherits the cordon of that host as any other agent would.
 func (s *State) renameHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	if replaced := s.pool.byName[j.Machine]; replaced != nil {
+		s.giveUpRunsOn(replaced)
 		s.removeHost(replaced, "was replaced by host "+h.name)
 		inherited := replaced.rec.Scheduling
 		hasOwnDrain := h.isDraining() || h.awaitsDrain() // which a cordon would cancel
@@ -230,6 +239,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		hostRec.Failures = former.rec.Failures
 		hostRec.SlowJobs = former.rec.SlowJobs
 		hostRec.Gpus = former.rec.Gpus
+		s.giveUpRunsOn(former)
 		s.removeHost(former, "has another name now")
 	}
 
@@ -239,8 +249,12 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	if h == nil {
 		hostRec.Number = s.freeHostNumber()
 	} else {
+		if j.Key != earlier.key() { // the earlier agent may still live, or its keepers
+			s.giveUpRunsOn(h)
+		}
 		s.supersede(s.pool.members, earlier)
 		hostRec = proto.CloneOf(h.rec)
+		s.keepLongerLease(h, hostRec)
 		hostRec.Spec = j.Host
 		if hadOtherName && s.follows(cordonsFollowAgents) {
 			bringTrouble(hostRec, former.rec)
@@ -266,6 +280,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		admitted.places, admitted.used, admitted.isWhole = h.places, h.used, h.isWhole
 	}
 	s.putHost(admitted, hostRec)
+	s.reviewPausing(admitted)
 	s.reviewWholeHost(admitted)
 	s.armDrain(admitted)
 	s.emitHost(admitted, musterv1.Event_KIND_PROC_JOINED, "joined")
@@ -480,20 +495,33 @@ func fittingSurvivors(all []*musterv1.Survivor) []*musterv1.Survivor {
 
 // The end of a host.
 
-// hostLeft applies the leave of a host, whose member record is rec. A host that is cordoned or
-// draining stays known for the retention, so that it is still closed when it returns. So does a
-// host with a GPU that is missing or out, or was out lately.
+// hostLeft applies the leave of a host, whose member record is rec.
 func (s *State) hostLeft(rec *record) {
+	defer s.endWaitsFor(rec, everyWorld) // an agent ends all its programs before it leaves
 	h := s.hostAt(rec.rank)
-	isOpen := h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED
-	if isOpen && !s.hasGPUTrouble(h) && !h.lacksGPUs() {
+	if s.hasLeft(h) && s.follows(hostsAreRemembered) { // the request was repeated
+		return
+	}
+	if !s.remembers(h) && !s.hasTroubleToRemember(h) {
 		s.removeHost(h, "left")
 		return
 	}
-	s.vacateHost(h, "left")
+	s.retireHost(h, "left")
+}
+
+// retireHost keeps a host in the pool that has no agent and no runs. why is as for vacateHost.
+func (s *State) retireHost(h *host, why string) {
+	isSound := !s.hasTroubleToRemember(h)
+	s.vacateHost(h, why)
+	if isSound && len(h.rec.Failures) > 0 { // the ranks that a reboot ends must not lead to a cordon
+		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Failures = nil })
+	}
+	if s.follows(hostsAreRemembered) {
+		s.core.LastHostRemoval = s.core.Number
+	}
 	s.withdrawRoom(h)
-	left := rec.clone()
-	left.setHealth(musterv1.Health_HEALTH_STOPPED, "left")
+	left := s.hostRecord(h).clone()
+	left.setHealth(musterv1.Health_HEALTH_STOPPED, why)
 	s.replaceMember(s.pool.members, h.slot, left)
 	s.offerRoom(h)
 	s.armForgetHost(h)
@@ -502,6 +530,7 @@ func (s *State) hostLeft(rec *record) {
 // removeHost removes a host and all that is known of it. why is as for vacateHost.
 func (s *State) removeHost(h *host, why string) {
 	s.vacateHost(h, why)
+	s.forgetHostOfPredecessors(h)
 	s.withdrawRoom(h)
 	s.dropHostRecords(h)
 	s.core.LastHostRemoval = s.core.Number
@@ -551,31 +580,6 @@ func (s *State) ranksOn(h *host) func(func(id.Seat, *world) bool) {
 			}
 		}
 	}
-}
-
-// armForgetHost arms the timer after which h is forgotten. It does nothing while h is alive or has
-// places.
-func (s *State) armForgetHost(h *host) {
-	rec := s.recs.at(h.slot)
-	t := Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}
-	if at, ok := s.Deadline(t); ok && !rec.isAlive() {
-		t.AtNs = at
-		s.reportTimer(t)
-	}
-}
-
-// forgetAt returns when a host that is not alive is forgotten. ok is false while it has places. The
-// retention begins at its last report, or when the host was closed if that is later.
-func (s *State) forgetAt(h *host) (atNs int64, ok bool) {
-	since := s.lastReport.at(h.slot)
-	if h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
-		since = max(since, h.rec.Scheduling.SinceNs)
-	}
-	retention := s.core.Settings.GetRetentionNs()
-	if slices.ContainsFunc(h.rec.Gpus, hasFaultOrCordon) || h.lacksGPUs() { // the repair of a GPU takes days
-		retention = max(retention, repeatedGPUFaultNs)
-	}
-	return since + retention, len(h.places) == 0
 }
 
 // emitHost emits an event about a host. text follows the name of the host.

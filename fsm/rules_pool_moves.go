@@ -225,6 +225,10 @@ func (s *State) awaitsSaveToMove(w *world) bool {
 // does not keep that room, since it might idle until the next save.
 func (s *State) applyRoomToMove(g *musterv1.Grow) *musterv1.Outcome {
 	w := s.byGeneration[g.Generation]
+	if w != nil && w.rec.AwaitsRoom && w.rec.Attempt == g.Attempt && g.GetHasRoomToMove() {
+		s.endWaitForRoom(w)
+		return &musterv1.Outcome{}
+	}
 	wantsRoom := w != nil && w.rec.Move.GetRoom() != musterv1.PlannedMove_ROOM_UNSPECIFIED
 	if !wantsRoom || w.rec.Attempt != g.Attempt || w.rec.Stop != 0 {
 		return refusePlan(fmt.Errorf("generation %d does not want to move, or has changed", g.Generation))

@@ -257,7 +257,7 @@ func (s *State) startOthersAgain(w *world) {
 		rec := s.recs.at(slot)
 		switch {
 		case rec.isRunning():
-			s.restartRank(w, rank)
+			s.restartInPlace(w, rank)
 			restarted = append(restarted, rank)
 		case rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order != 0:
 			s.unassignRank(w, slot, rec)
@@ -408,6 +408,8 @@ func (s *State) unassignPlace(w *world, p *musterv1.PlaceRecord) {
 // unassignRank takes a rank that has not begun back from its host. The rank waits for a new order.
 // It gets a new incarnation, since the host may have acted on the old order.
 func (s *State) unassignRank(w *world, slot Slot, rec *record) {
+	s.giveUpIfUnheard(w, rec)
+	s.giveUpReplacedRun(w, rec)
 	s.cancelSpawn(w, rec)
 	fresh := rec.clone()
 	fresh.incarnation = s.draw()
@@ -425,6 +427,7 @@ func (s *State) vacatePlace(w *world, p *musterv1.PlaceRecord) {
 	if s.isBoundToHost(w, p) {
 		return
 	}
+	s.giveUpReplacedRunsOf(w, p)
 	h := s.hostAt(p.Host)
 	s.dropPlace(w, p, h)
 	s.entry.effects.Vacated = append(s.entry.effects.Vacated, Vacated{w.rec.Generation, s.hostRecord(h).ref()})

@@ -352,6 +352,7 @@ func (s *State) addNewWorld(name string, created uint64, spec *musterv1.WorldSpe
 		Generation:    s.core.Generation,
 		Created:       created,
 		LabelRevision: created,
+		WaitsForHosts: s.follows(runsArePaused),
 		Team:          s.entry.rights.Team,
 		Timeouts:      resolveTimeouts(spec.GetTimeouts(), s.core.Settings.GetTimeouts()),
 		// All members of earlier worlds of this name had left by this number, so an older join is
@@ -392,6 +393,7 @@ func (s *State) setWorldSpec(w *world, spec *musterv1.WorldSpec) {
 		if s.follows(usersOwnWorlds) {
 			s.entry.rights.setOwnerOf(rec)
 		}
+		s.noteOrigin(rec)
 		rec.PriorityByAllowance = s.restsOnAllowance(rec.Team, rec.Owner, spec.Priority)
 		if s.follows(LeaderSchedules) {
 			slotsBringGPUs := s.core.Settings.GetUnrequestedDevices() == DevicesBySlot
@@ -489,6 +491,9 @@ func (s *State) runAgain(name string, generation uint64, logins []*musterv1.Imag
 	if old.Unprivileged && w.rec.UnixUser == "" {
 		// The program of a user must not run as root, even if an operator runs it again.
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Unprivileged = true })
+	}
+	if old.FromNonAdmin { // Its submitter has chosen its receiver of events.
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.FromNonAdmin = true })
 	}
 	if w.isPrivate() && !callerIsOwner {
 		// The old owner could not read a private world that belongs to the caller.

@@ -57,8 +57,11 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	rec.FormerHosts = nil
 	rec.HostsWithoutUser = nil
 	rec.LateHosts = nil
+	rec.Predecessors = nil
 	rec.Deferral = nil
+	rec.AfterRestore = 0
 	s.stopRunClock(rec)
+	w.knownEnd.describeIn(rec)
 
 	// Replace the living world by that record.
 	s.dropWorld(w)

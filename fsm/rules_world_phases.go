@@ -27,7 +27,8 @@ import (
 //	a signal                 is missed is tried      is tried     is sent     Programs
 //	an exec                  fails     fails         fails        begins      execTarget
 //
-//	(1) for the host's answer or loss; with a restart policy it is stopped
+//	(1) for the host's answer or loss; with a restart policy it is stopped. To a world that a drain
+//	    waits for, the host is only cordoned
 //	(2) for the host's first hello or loss; it stays if that hello lists its order
 //	(3) if its host pulls the image; a rank without an order ends at once
 //	(4) but it is stopped if its job may run it again

@@ -32,7 +32,8 @@ var phaseRules = []struct {
 	want                 string
 }{
 	{"cordon", "", "cordon a", fateOfRank, "moves stays stays stays"},
-	{"drain", "", "drain a", fateOfRank, "moves stays stops stops"},
+	{"drain", "", "drain a all=yes", fateOfRank, "moves stays stops stops"},
+	{"drain that waits", "", "drain a", fateOfRank, "moves stays stays stays"},
 	{"drain with restarts", "restart=all", "drain a", fateOfRank, "moves stops stops stops"},
 	{"lost host", "", "at 11s\nexpire host:a", fateOfRank, "moves moves lost lost"},
 	{"host leaves", "", "leave host:a", fateOfRank, "moves moves ends ends"},

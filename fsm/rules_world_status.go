@@ -20,6 +20,7 @@ import (
 //	has an operation with open targets       it stays Stopping or Restarting
 //	has an operation, and restarts           its next attempt begins
 //	has crashed, and an Xid may excuse it    it stays Stopping (rules_failure_gpu_wait.go)
+//	has predecessors, and a job may replace  it stays Stopping (rules_member_predecessors.go)
 //	has an operation, and an end             it ends with that condition
 //	awaits its creation                      it is removed if it is empty
 //	has only completed ranks                 it ends as Completed
@@ -105,6 +106,11 @@ func (s *State) clearTouched() {
 // settleWorld derives the status of w, or ends it. The table at the top of this file lists the
 // cases.
 func (s *State) settleWorld(w *world) {
+	if w.knownEnd != nil {
+		s.endAsKnown(w)
+		return
+	}
+
 	// These rules may begin a stop operation, at once or through a timer.
 	s.finishPlaceholders(w)
 	s.settleWaits(w)
@@ -112,6 +118,7 @@ func (s *State) settleWorld(w *world) {
 	s.noteCompletedSince(w)
 	s.settlePreemption(w)
 	s.settleMove(w)
+	s.settleAfterRestore(w)
 	s.settleDeferral(w)
 	s.settleSize(w)
 
@@ -132,6 +139,8 @@ func (s *State) settleWorld(w *world) {
 		}
 	case hasStop && s.shouldAwaitXid(w):
 		s.awaitXid(w)
+		s.settleUseOfHosts(w)
+	case hasStop && s.endAwaitsPredecessors(w):
 		s.settleUseOfHosts(w)
 	case hasStop:
 		s.endWorld(w, w.rec.End.Status, w.rec.End.Reason)
@@ -199,6 +208,8 @@ func (s *State) settleStatusOfAttempt(w *world) {
 		if timeout := w.rec.Timeouts.EvictionNs; timeout != Never {
 			s.reportTimer(Timer{AtNs: s.core.ClockNs + timeout, Kind: TimerEviction, ID: w.rec.Generation})
 		}
+	case keepsRanksToTheirEnd(w.rec): // its last program may have ended
+		s.armTimer(TimerEviction, w.rec)
 	}
 }
 
@@ -385,7 +396,7 @@ func (s *State) timeInTrouble(rec *musterv1.WorldRecord) int64 {
 
 // startDeadline returns when a world is evicted unless it has started in its attempt. The timeout
 // usually counts only while the world is starting, so it may be Pending for any time. A world that
-// waits for other roles, for its image or for the end of a deferral has no deadline.
+// waits for other roles, its image, its predecessors or the end of a deferral has no deadline.
 func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	since := rec.Condition.SinceNs - rec.StartUsedNs
 	includesWait := s.startTimeoutIncludesWait(rec)
@@ -403,7 +414,24 @@ func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	if rec.LateHosts != nil && !includesWait {
 		since = max(since, rec.LateHosts.UntilNs)
 	}
-	return s.withGrace(since + rec.Timeouts.StartNs), applies && !rec.AwaitsRoles && !rec.AwaitsImage
+	isExcused := rec.AwaitsRoles || rec.AwaitsImage || len(rec.Predecessors) > 0 || rec.AfterRestore == heldAfterRestore
+	return s.withGrace(since + rec.Timeouts.StartNs), applies && !isExcused
+}
+
+// renewStartTimeout lets an attempt and its start timeout begin now, after a wait on its hosts.
+func (s *State) renewStartTimeout(rec *musterv1.WorldRecord) {
+	rec.AttemptSinceNs = s.core.ClockNs
+	if isStarting(rec.Condition) {
+		s.renewCondition(rec)
+	}
+}
+
+// renewCondition lets the present condition of a world, and so its timeout, count from now.
+func (s *State) renewCondition(rec *musterv1.WorldRecord) {
+	// The time in trouble counts from Condition.SinceNs too, so it is added up first.
+	rec.LostNs = s.timeInTrouble(rec)
+	rec.Condition.SinceNs, rec.Condition.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
+	rec.StartUsedNs = 0
 }
 
 // startTimeoutIncludesWait reports whether the wait for hosts counts toward the start timeout of a
@@ -438,7 +466,7 @@ func (s *State) evictUnstarted(w *world) {
 }
 
 // evictionDeadline returns when a world that has started has been Unhealthy for too long. A world
-// with lost ranks is not evicted while its program still reports steps.
+// with lost ranks is not evicted while it waits for their host, or its program still reports steps.
 func (s *State) evictionDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	if rec.Condition.Status != musterv1.Status_STATUS_UNHEALTHY || !hasStarted(rec.Condition) {
 		return 0, false
@@ -447,7 +475,19 @@ func (s *State) evictionDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 	if s.byGeneration[rec.Generation].lost > 0 {
 		at = max(at, nextStepNs(rec))
 	}
-	return s.withGrace(at), rec.Timeouts.EvictionNs != Never && !rec.AwaitsImage
+	if lostAt, waits := s.lostDeadline(rec); waits && rec.WaitsForHosts {
+		at = max(at, lostAt+second) // the episode comes first
+	}
+	hasKeptRanks := keepsRanksToTheirEnd(rec) && s.byGeneration[rec.Generation].alive.started > 0
+	isExcused := rec.AwaitsImage || len(rec.Predecessors) > 0 || hasKeptRanks
+	return s.withGrace(at), rec.Timeouts.EvictionNs != Never && !isExcused
+}
+
+// keepsRanksToTheirEnd reports whether the cluster's eviction timeout spares a world while one of
+// its programs runs. A timeout that the world has asked for applies all the same.
+func keepsRanksToTheirEnd(rec *musterv1.WorldRecord) bool {
+	keepsPrograms := rec.Spec.GetExec() != nil && !stopsOnFailure(rec.Spec)
+	return keepsPrograms && rec.Spec.Timeouts.GetEvictionNs() == 0 && wasSubmittedUnder(rec, keptRanksRunOn)
 }
 
 // evictUnhealthy evicts a world whose eviction timeout has passed.

@@ -182,6 +182,7 @@ func (s *State) endInsteadOfRestart(w *world, end *musterv1.Condition) {
 	})
 	if !wasRestarting {
 		s.reconsiderXidWait(w)
+		s.reconsiderEnd(w)
 		return
 	}
 	s.setCondition(w, musterv1.Status_STATUS_STOPPING, end.Reason)
@@ -312,6 +313,7 @@ func (s *State) addWorldToStop(op *stop, e ending, reason string) {
 		}
 	})
 	s.endWait(w)
+	s.giveUpUnheardRuns(w)
 	stopsAllRanks := e.restarting != musterv1.RestartPolicy_RANKS_FAILED || e.allFailed
 	for rank, slot := range w.members.from(0) {
 		if stopsAllRanks || s.mustEndInPartialRestart(w, rank) {
@@ -329,6 +331,7 @@ func (s *State) addWorldToStop(op *stop, e ending, reason string) {
 // targetWorker makes a member of w a target unless it has ended, and orders the member or its host
 // to stop it. The table at the top of this file lists the cases.
 func (s *State) targetWorker(op *stop, w *world, member *record) {
+	s.giveUpReplacedRun(w, member)
 	switch {
 	case member.assigned() == musterv1.Assignment_STATE_ENDED:
 		return
@@ -379,6 +382,9 @@ func (s *State) cancelUnstartedTarget(op *stop, w *world, member *record) {
 	i := s.addTarget(op, w, member)
 	s.cancelRank(w, member, op.rec.Reason)
 	if s.mayRunAgain(w, w.rec.End) && s.mayStillStart(w, member) {
+		if s.hostOf(w, member.rank).pausesRun(member.order) { // its successor does not wait for a grace
+			s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.ProcTimeoutNs = 1 })
+		}
 		s.stopThroughHost(op, w, i)
 	} else {
 		s.finishTarget(op, w, i, notStarted)
@@ -621,13 +627,16 @@ func (s *State) stopTimedOut(op *stop) {
 	}
 }
 
-// expectLateReport notes that the host of a target may still report how its program has ended. It
-// does nothing if the order went to the member itself.
+// expectLateReport gives up the run of a target, and notes that its host may still report how the
+// program has ended. No report is expected if the order went to the member itself.
 func (s *State) expectLateReport(op *stop, i int) {
+	_, rec := s.lookup(id.SeatOf(op.targets[i].Proc))
+	if rec.isHosted() {
+		s.giveUpRun(s.worlds[rec.world()], rec)
+	}
 	if op.targets[i].Via == nil {
 		return
 	}
-	_, rec := s.lookup(id.SeatOf(op.targets[i].Proc))
 	s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Unreported = rec.spawnedBy() })
 }
 

@@ -353,6 +353,9 @@ func (s *State) drainTimesOf(w *world) (graceEnd, since int64) {
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
 		h := s.hostAt(p.Host)
 		scheduling := h.rec.Scheduling
+		if h.drainWaits() && !s.mayBeMoved(w) { // a later stop of w must not find its grace used up
+			return true
+		}
 		if scheduling.GetGraceNs() != 0 {
 			graceEnd = min(graceEnd, scheduling.SinceNs+scheduling.GraceNs)
 		} else if h.isDraining() {
@@ -462,9 +465,9 @@ func (s *State) sendVacated(w *world, p *musterv1.PlaceRecord, h *host, withinNs
 	s.sendVacatedRanks(w, from, to, h, withinNs)
 }
 
-// sendVacatedRanks is sendVacated for a range of ranks.
-func (s *State) sendVacatedRanks(w *world, from, to uint32, h *host, withinNs int64) {
-	s.entry.effects.Verdicts = append(s.entry.effects.Verdicts, &musterv1.Verdict{
+// sendVacatedRanks is sendVacated for a range of ranks. The caller may still change the verdict.
+func (s *State) sendVacatedRanks(w *world, from, to uint32, h *host, withinNs int64) *musterv1.Verdict {
+	v := &musterv1.Verdict{
 		Proc:     s.hostRecord(h).ref(),
 		Kind:     musterv1.Verdict_KIND_VACATED,
 		WithinNs: withinNs,
@@ -474,7 +477,9 @@ func (s *State) sendVacatedRanks(w *world, from, to uint32, h *host, withinNs in
 			Ranks:      to - from,
 			Number:     s.core.Number,
 		},
-	})
+	}
+	s.entry.effects.Verdicts = append(s.entry.effects.Verdicts, v)
+	return v
 }
 
 // strayGrace returns Verdict.WithinNs for a stray that its host reports: max-grace, or 0 if there

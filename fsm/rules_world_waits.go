@@ -193,7 +193,7 @@ func (s *State) noteAnswer(w *world, rank uint32) {
 func (s *State) resumeDrain(w *world) {
 	for _, p := range w.places.Values() {
 		h := s.hostAt(p.Host)
-		if h.isDraining() && !s.placeHasEnded(w, p) && !s.drainAwaitsAnswer(w, h) {
+		if s.drainStops(h, w) && !s.placeHasEnded(w, p) && !s.drainAwaitsAnswer(w, h) {
 			leaving := s.blameDrain(w, h, h.rec.Scheduling.Reason)
 			s.stopRanks([]ending{leaving}, w.rec.FirstCause.Text)
 			return

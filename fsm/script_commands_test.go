@@ -55,7 +55,7 @@ func (s *script) command(words []string) (*musterv1.Command, error) {
 	args, o := split(words[1:])
 	switch words[0] {
 	case "tick":
-		return &musterv1.Command{Body: &musterv1.Command_Tick{Tick: &musterv1.Tick{Paused: slices.Contains(args, "paused")}}}, nil
+		return &musterv1.Command{Body: &musterv1.Command_Tick{Tick: &musterv1.Tick{Paused: slices.Contains(args, "paused"), Stopping: slices.Contains(args, "stopping")}}}, nil
 	case "join":
 		return &musterv1.Command{Body: &musterv1.Command_Join{Join: s.join(args[0], o)}}, nil
 	case "leave":

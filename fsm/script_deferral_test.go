@@ -14,6 +14,7 @@ import (
 //
 //	defer NAME hold=yes|user|admin [reason=R] [tasks=1,2 generation=N]
 //	defer NAME release=yes | begin=1h | dependencies=none
+//	defer all release=restored
 //	upsert w [hold=yes begin=1h] · submit J [hold=yes begin=1h after=X:start] · requeue w [hold=yes]
 //	limit NAME 1h [waiting=yes]
 //
@@ -27,6 +28,8 @@ func (s *script) deferRequest(name string, o options) *musterv1.DeferRequest {
 	switch {
 	case o.has("hold"):
 		q.Change = &musterv1.DeferRequest_Hold{Hold: o.hold()}
+	case o["release"] == "restored":
+		q.Name, q.Change = "", &musterv1.DeferRequest_ReleaseRestored_{ReleaseRestored: &musterv1.DeferRequest_ReleaseRestored{}}
 	case o.has("release"):
 		q.Change = &musterv1.DeferRequest_Release_{Release: &musterv1.DeferRequest_Release{}}
 	case o.has("begin"):

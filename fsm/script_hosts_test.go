@@ -19,6 +19,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 	case "started", "exited":
 		order := s.order(args[0], strings.Join(args[1:], ""))
 		started := &musterv1.Started{Proc: s.ref(args[0] + "@0"), Order: order, Capped: o.ulimits(), LogFileError: o["unwritten"]}
+		started.PausedNs = o.duration("paused")
 		if o.has("unwritten-errors") {
 			started.LogFileError = "standard error: " + o["unwritten-errors"]
 		}
@@ -66,11 +67,11 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 			break
 		}
 		return &musterv1.Command{Body: &musterv1.Command_Undeliverable{Undeliverable: u}}, nil
-	case "cordon", "drain", "open":
+	case "cordon", "drain", "open", "remove-host":
 		state := map[string]musterv1.Scheduling_State{"cordon": musterv1.Scheduling_STATE_CORDONED, "drain": musterv1.Scheduling_STATE_DRAINING}[name]
 		q := &musterv1.ScheduleHostRequest{
 			Meta: s.meta(o), Host: args[0], State: state, Reason: o["reason"], ProcTimeoutNs: o.duration("timeout"), ByNs: o.duration("in"),
-			Gpus: list(o["gpus"]), Backfill: o.has("backfill"),
+			Gpus: list(o["gpus"]), Backfill: o.has("backfill"), IsOff: o.has("off"), StopAll: o.has("all"), Remove: name == "remove-host",
 		}
 		if strings.Contains(q.Host, ",") {
 			q.Host, q.Hosts = "", list(q.Host)
@@ -147,6 +148,9 @@ func (s *script) hello(args []string, o options) *musterv1.Hello {
 		m.HighestOrder, m.Features = o.number("order", 0), list(o["features"])
 		m.Unwell, m.Address = strings.ReplaceAll(o["why"], "_", " "), o["address"]
 		m.MilliCpus, m.MemoryBytes = 1000*uint32(o.number("cpus", 0)), o.number("memory", 0)<<30
+		if o.has("unextended") {
+			m.EndedExtension = s.State.ExtensionOf(m.Proc.Rank)
+		}
 		if o.has("nonce") {
 			m.Nonce = nonce(o["nonce"])
 		}

@@ -46,7 +46,11 @@ import (
 func (s *script) schedulerLine(words []string) (printed string, ok bool) {
 	switch words[0] {
 	case "upgrade":
-		upgrade(s.Machine)
+		version := uint32(fsm.MachineVersion)
+		if len(words) > 1 { // as in "upgrade 7"
+			version = atou(words[1])
+		}
+		upgradeTo(s.Machine, version)
 	case "scheduler":
 		s.off = words[1] == "off"
 	case "plan":
@@ -372,8 +376,10 @@ func (s *script) notices(host *musterv1.ProcRef) (text string) {
 }
 
 // upgrade lets all nodes register with this binary, and begins a term under its rules.
-func upgrade(m *fsmtest.Machine) {
-	m.Append(m.Seal(nodeStart(1, 0, fsm.MachineVersion), nodeStart(2, 0, fsm.MachineVersion), nodeStart(3, 0, fsm.MachineVersion)))
+func upgrade(m *fsmtest.Machine) { upgradeTo(m, fsm.MachineVersion) }
+
+func upgradeTo(m *fsmtest.Machine, version uint32) {
+	m.Append(m.Seal(nodeStart(1, 0, version), nodeStart(2, 0, version), nodeStart(3, 0, version)))
 	t := fsmtest.TermStart(nil)
 	t.Voters = []string{serverID(1, 0), serverID(2, 0), serverID(3, 0)}
 	m.StartTerm(t)

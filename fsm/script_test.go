@@ -46,8 +46,10 @@ func TestScripts(t *testing.T) {
 //	term                  begins a leadership term
 //	at 5s                 sets the clock for what follows
 //	ahead 1h              sets how far the wall clock is ahead of that
-//	tick [paused]         paused: the leader was paused
+//	tick [paused]         paused: the leader was paused; stopping: it stops, and leaves no majority
 //	save A · restore A    saves the state under a name; restores it and begins a term
+//	rewind A              restores it as if nothing had happened since, so that no job is held
+//	rebuild A             restores it into a new, empty cluster
 //	stale …               applies the commands as an entry of the previous term
 //	quiet …               prints nothing, and fails at a refusal
 //	foreign …             applies the commands as an entry for another epoch
@@ -65,10 +67,10 @@ func TestScripts(t *testing.T) {
 //	says w/0 completed | failed CAUSE
 //	hello w/0 … [order=N epoch=N nonce=N]
 //	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G why=UNWELL address=A]
-//	               [starting]
+//	               [starting unextended=yes]
 //	confirm w/0 | host:a [N] [port=P]
 //	stopresult w/0 [OPERATION]
-//	started w/0 [ORDER] [by=host:b]
+//	started w/0 [ORDER] [by=host:b paused=5s]
 //	exited w/0 [ORDER] [code=N signal=N failure=TEXT lines=TEXT unfit unwell hostfault nouser hostlate by=host:b]
 //	                   [ordered]
 //
@@ -84,7 +86,7 @@ func TestScripts(t *testing.T) {
 //	restart w [all | RANK …] · delete w · start EXECUTION
 //	restart w all exec=PROGRAM [merge env=A,B unset=A,B reset=FIELD no-torchrun=yes]
 //	restart w all resume=yes|fresh
-//	cordon a · drain a [timeout=5s] · open a [reason=R by=CALLER]
+//	cordon a [off=yes] · drain a [timeout=5s all=yes] · open a [reason=R by=CALLER] · remove-host a
 //	set NAME:VALUE … · release
 //
 // Commands of the leader:
@@ -230,6 +232,10 @@ func (s *script) line(line string) (string, error) {
 		return "", s.save(words[1])
 	case "restore":
 		return s.restore(words[1])
+	case "rebuild":
+		return s.rebuild(words[1])
+	case "rewind":
+		return s.rewind(words[1])
 	case "view":
 		return s.view(len(words) > 1), nil
 	case "events":
@@ -303,6 +309,25 @@ func (s *script) save(name string) (err error) {
 	return err
 }
 
+func (s *script) rewind(name string) (_ string, err error) {
+	if f := s.saved[name]; f != nil {
+		if s.State, err = fsm.Decode(bytes.NewReader(fsmtest.File(f.records))); err != nil {
+			return "", err
+		}
+		s.Start(nil)
+		s.Apply(&musterv1.Command{Body: &musterv1.Command_Tick{Tick: &musterv1.Tick{}}})
+	}
+	return s.restore(name)
+}
+
+func (s *script) rebuild(name string) (string, error) {
+	start := fsmtest.TermStart(nil)
+	start.ClusterId = "rebuilt"
+	s.State = fsmtest.NewMachine().State
+	s.StartTerm(start)
+	return s.restore(name)
+}
+
 func (s *script) restore(name string) (string, error) {
 	f := s.saved[name]
 	if f == nil {
@@ -357,6 +382,9 @@ func (s *script) print(a fsm.Applied) string {
 			}
 			for _, answer := range answers {
 				fmt.Fprintf(&b, "%s, stops %v\n", fsm.SchedulingName(answer.Scheduling.GetState()), answer.Worlds)
+				if len(answer.AwaitedWorlds) > 0 {
+					fmt.Fprintf(&b, "  waits for %v\n", answer.AwaitedWorlds)
+				}
 			}
 		case *musterv1.Outcome_Stop:
 			fmt.Fprintf(&b, "operation %d\n", o.Stop.Operation)
@@ -406,6 +434,9 @@ func (s *script) print(a fsm.Applied) string {
 				}
 				if v.Status != 0 {
 					fmt.Fprintf(&b, " %s", fsm.StatusName(v.Status))
+				}
+				if v.Replaced {
+					b.WriteString(", kill it")
 				}
 				b.WriteString("\n")
 			}

@@ -147,7 +147,7 @@ func (s *State) checkCore() error {
 	ok := c.Number <= maxNumber &&
 		isSpanUpTo(c.ClockNs, maxClock) &&
 		s.isDeadline(c.GraceUntilNs) &&
-		s.arePast(c.Brake.GetSinceNs()) &&
+		s.arePast(c.Brake.GetSinceNs(), c.GraceBeganNs) &&
 		s.areDrawn(c.Epoch, c.RestoreEpoch, c.Generation, c.SystemStop, c.Security.GetNumber()) &&
 		s.areDrawn(c.LastWorldDropped, c.LastRequestDropped, c.EventsDropped, c.AuditDropped) &&
 		s.areDrawn(c.LastDetachedRemoval, c.LastHostRemoval) &&
@@ -169,6 +169,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		fits(w.Submitted, 0) &&
 		s.hasValidUserFields(w) &&
 		s.fitsLateHosts(w.LateHosts) &&
+		s.fitsPauses(w) &&
 		fitsDeferral(w.Deferral, w.Ended == 0 && w.Spec.GetExec() != nil) &&
 		s.hasValidUpload(w) &&
 		s.fitsElastic(w) &&
@@ -181,6 +182,21 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		return err
 	}
 	return checkTimeouts(w.Timeouts)
+}
+
+// fitsPauses checks the predecessors of a world, and its last pause.
+func (s *State) fitsPauses(w *musterv1.WorldRecord) bool {
+	for _, p := range w.Predecessors {
+		// A lease and a wait are a timeout each.
+		isInRange := p.PausedByNs >= -maxClock && p.PausedByNs <= s.core.ClockNs+3*maxTimeout
+		if !isInRange || !fits(p, 0) || !isSpanUpTo(p.LeaseNs, maxTimeout) {
+			return false
+		}
+	}
+	return len(w.Predecessors) <= maxPredecessors+1 && // a restore adds one
+		s.arePast(w.ResumedNs) &&
+		isSpanUpTo(w.PausedNs, maxClock) &&
+		s.areDrawn(w.RestartedInPlace)
 }
 
 // fitsWorldTexts checks the sizes of a world's names, texts and spec.
@@ -347,6 +363,8 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 		len(fittingSurvivors(rec.Survivors)) == len(rec.Survivors) &&
 		s.fitsGPUs(rec.Gpus) &&
 		rec.ExpectedGpus <= maxDevices &&
+		s.areDrawn(rec.PausesSince, rec.Extension) &&
+		s.isDeadline(rec.FormerLeaseEndNs) &&
 		len(rec.ProtoReflect().GetUnknown()) <= MaxName
 	if !ok {
 		return errBounds

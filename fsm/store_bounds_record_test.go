@@ -63,7 +63,8 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 		maxIncidentFaults)
 	w.Counted = slices.Repeat([]*musterv1.CountedRestart{widest(t, &musterv1.CountedRestart{})}, maxCounted)
 	w.Stalled.ProtoReflect().SetUnknown(make([]byte, MaxName+maxPhaseName+maxLines)) // in place of its texts
-	w.Slow = nil                                                                     // a stall displaces it, and is larger
+	w.Predecessors = slices.Repeat(w.Predecessors, maxPredecessors+1)
+	w.Slow = nil // a stall displaces it, and is larger
 	w.FirstRanks, w.FormerHosts = slices.Repeat([]uint32{rank}, MaxUnequalPlaces), slices.Repeat([]uint32{host}, maxFormerHosts)
 	w.UnixUser, w.HostsWithoutUser = text(maxUnixUser), slices.Repeat([]uint32{host}, maxHostsWithoutUser)
 	w.Claim = &musterv1.Place{FirstRanks: w.FirstRanks[:MaxClaimed], Hosts: slices.Repeat([]uint32{host}, MaxClaimed), Anew: true}

@@ -503,7 +503,8 @@ func (s *State) isStatusPossible(w *world) bool {
 	case musterv1.Status_STATUS_UNHEALTHY:
 		return hasNoStop && isCreated && !w.isLive()
 	case musterv1.Status_STATUS_STOPPING:
-		return isBeingStopped && rec.End != nil
+		outlastsItsStop := op != nil && len(rec.Predecessors) > 0
+		return (isBeingStopped || outlastsItsStop) && rec.End != nil
 	case musterv1.Status_STATUS_RESTARTING:
 		stopsToRestart := isBeingStopped && rec.End == nil && rec.Restarting != 0
 		pauses := hasNoStop && rec.PausedUntilNs != 0 && !w.isLive()

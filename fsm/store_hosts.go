@@ -116,6 +116,7 @@ type host struct {
 
 	// offerRoom computes these fields.
 	closed     obstacle // why the host takes no place of any world; noObstacle if it is open
+	hasLeft    bool     // it is closed as a lost host, but its agent was stopped
 	free, size Room
 	allowance  int64      // how many of its slots are for ranks without GPUs; see Allowance
 	class      *hostClass // nil while its room is withdrawn
@@ -250,7 +251,7 @@ func (s *State) offerRoom(h *host) {
 	oldFree, oldSize := h.free, h.size
 	h.free, h.size = Room{}, Room{}
 	h.allowance = s.allowanceOf(h)
-	h.closed = s.whyClosed(h)
+	h.closed, h.hasLeft = s.whyClosed(h), s.hasLeft(h)
 	if h.closed == noObstacle {
 		h.size = h.offered().Minus(h.roomOut())
 		h.free = h.unused().Max(Room{})
@@ -299,7 +300,7 @@ type hostClass struct {
 type profile struct {
 	team, labels        string
 	features            string
-	reserved            bool
+	reserved, hasLeft   bool
 	closed              obstacle
 	offered, size, free Room
 	allowance           int64
@@ -316,6 +317,7 @@ func (h *host) profile() profile {
 		labels:    string(labels),
 		features:  strings.Join(h.rec.Spec.GetFeatures(), " "),
 		reserved:  h.isReserved(),
+		hasLeft:   h.hasLeft,
 		closed:    h.closed,
 		offered:   h.offered(),
 		size:      h.size,
@@ -331,10 +333,11 @@ func (p *pool) addToClass(h *host) {
 	h.class = p.classes[profile]
 	if h.class == nil {
 		sample := host{
-			// Omits 12 fields.
+			// Omits 15 fields.
 			rec:       &musterv1.HostRecord{Team: h.rec.Team, Spec: h.rec.Spec},
 			labels:    h.labels,
 			closed:    h.closed,
+			hasLeft:   h.hasLeft,
 			free:      h.free,
 			size:      h.size,
 			allowance: h.allowance,

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"muster/fsm/id"
@@ -521,7 +522,8 @@ func (s *State) countMember(w *world, rec *record, by int) {
 	}
 	countIf(&w.supervised, isSupervised(rec))
 	if isSupervised(rec) && !healthy {
-		countIf(&s.unhealthy, true)
+		isHostThatLeft := rec.role() == musterv1.Role_ROLE_HOST && rec.health == musterv1.Health_HEALTH_STOPPED
+		countIf(&s.unhealthy, !isHostThatLeft)
 		if by > 0 {
 			w.unhealthy.Insert(rec.rank)
 		} else {
@@ -631,5 +633,15 @@ func (s *State) loadPending(addressee id.Seat, order pendingOrder) {
 func (s *State) sortPending() {
 	for _, orders := range unsorted(nil, s.pending) {
 		slices.SortFunc(orders, comparePending)
+	}
+}
+
+// unhealthyMembers yields the supervised members that are unhealthy, in order of rank.
+func (w *world) unhealthyMembers() iter.Seq2[uint32, Slot] {
+	return func(yield func(uint32, Slot) bool) {
+		w.unhealthy.Scan(func(rank uint32) bool {
+			slot, _ := w.members.at(rank)
+			return yield(rank, slot)
+		})
 	}
 }

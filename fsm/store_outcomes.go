@@ -89,6 +89,12 @@ func (t *outcomeTable) from(generation uint64, rank uint32) []*musterv1.EndedRan
 // keepOutcomes stores the outcomes of the ranks of w, which is ending. The first case that applies
 // decides the fate of a rank.
 func (s *State) keepOutcomes(w *world) {
+	if end := w.knownEnd; end != nil { // The members are those of a backup, and show no end.
+		for _, part := range end.outcomes {
+			s.putOutcomePart(part)
+		}
+		return
+	}
 	p := newPartPacker(w.rec.Generation)
 	cause := w.rec.FirstCause
 	detailed := 0

@@ -34,6 +34,7 @@ type State struct {
 	names        btree.Set[string] // the names of the worlds, in order
 	generations  btree.Set[uint64] // their generations, in order
 	leased       btree.Set[uint64] // derived: the generations of worlds and jobs with a WorldSpec.lease
+	preceded     btree.Set[uint64] // derived: the generations of the worlds that have predecessors
 	hosted       int               // derived: the sum of hostedRanks over the worlds
 	pool         pool
 

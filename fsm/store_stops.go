@@ -91,6 +91,9 @@ func (s *State) forgetStops() {
 			ofEnded[rec.Stop] = true
 		}
 	}
+	for _, generation := range s.preceded.Keys() { // such a world may end after its operation
+		ofEnded[s.byGeneration[generation].rec.Stop] = true
+	}
 	unneeded := slices.DeleteFunc(unsortedKeys(s.stops), func(operation uint64) bool {
 		return ofEnded[operation] || operation == s.core.SystemStop
 	})

@@ -75,6 +75,8 @@ type world struct {
 	hostHasChanged bool
 	// masterMayHaveAnswered means that settleMasterWait must check its places.
 	masterMayHaveAnswered bool
+	// knownEnd is set by a restore if the world has ended since the backup.
+	knownEnd *knownEnd
 
 	// gathering is the world's open event, while an entry is applied.
 	gathering *gathering
@@ -92,7 +94,18 @@ func (s *State) addWorld(name string, generation uint64, w *world) {
 	s.names.Insert(name)
 	s.generations.Insert(generation)
 	s.indexLease(w.rec)
+	s.indexPredecessors(w.rec)
 	s.pool.deferrals.replaceWorld(nil, w.rec)
+}
+
+// indexPredecessors notes whether a living world has predecessors. rec may be nil. A world stays in
+// the index until its stop is over, since forgetStops must keep that operation.
+func (s *State) indexPredecessors(rec *musterv1.WorldRecord) {
+	if len(rec.GetPredecessors()) > 0 && s.byGeneration[rec.Generation] != nil {
+		s.preceded.Insert(rec.Generation)
+	} else if rec.GetStop() == 0 {
+		s.preceded.Delete(rec.GetGeneration())
+	}
 }
 
 // indexLease notes a world with a lease, unless its job stands for it. rec may be nil.
@@ -114,6 +127,7 @@ func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
 	s.pool.deferrals.replaceWorld(w.rec, rec)
 	w.rec = rec
 	s.indexLease(rec)
+	s.indexPredecessors(rec)
 	if w.places.Len() > 0 || len(w.vacant) > 0 {
 		s.worldChanged(w)
 	}
@@ -137,6 +151,7 @@ func (s *State) dropWorld(w *world) {
 	s.names.Delete(w.rec.World)
 	s.generations.Delete(w.rec.Generation)
 	s.leased.Delete(w.rec.Generation)
+	s.preceded.Delete(w.rec.Generation)
 }
 
 // dropUncreatedWorld drops a world that was never created, and its events. No record remains.

@@ -52,7 +52,7 @@ func withoutHoldTexts(d *musterv1.Deferral) *musterv1.Deferral {
 		return d
 	}
 	// Omits Reason, Holder.
-	hold := &musterv1.Hold{Kind: d.Hold.Kind}
+	hold := &musterv1.Hold{Kind: d.Hold.Kind, ByRestore: d.Hold.ByRestore}
 	return &musterv1.Deferral{Hold: hold, BeginUnixMs: d.BeginUnixMs, ByArray: d.ByArray}
 }
 
@@ -77,6 +77,10 @@ func (s *State) explainDeferral(r *musterv1.ExplainResponse, rights Rights, owne
 			who = "an operator"
 		}
 		addNote(r, "it has a hold, which %s can release with `muster release %s`", who, name)
+		if hold.ByRestore {
+			addNote(r, "a restore has held it, since it may have run after the backup; check its results, "+
+				"then cancel it or release it; `muster release --restored` releases all such jobs")
+		}
 		if hold.Reason != "" && rights.covers(ownership.Team) && rights.PermitPrivate("read", ownership) == nil {
 			addNote(r, "the reason for the hold is %q", hold.Reason)
 		}

@@ -45,6 +45,11 @@ func (s *State) drainEffect(w *world, h *host) musterv1.HostedPlace_DrainEffect 
 	return musterv1.HostedPlace_DRAIN_EFFECT_RESTART
 }
 
+// delaysDrain reports whether a waiting drain of its host would wait for the world of a place.
+func (s *State) delaysDrain(p *musterv1.PlaceRecord) bool {
+	return s.follows(drainsWait) && !s.mayBeMoved(s.worlds[p.World])
+}
+
 // describeDrainLoss describes the next planned drain of a host of w; "" if w loses no work by it.
 func (s *State) describeDrainLoss(w *world) string {
 	h, _ := s.nextDrained(w)

@@ -207,6 +207,8 @@ type Notice struct {
 	Events []*musterv1.Event
 	// Position is that of the last event, which the leader confirms with musterv1.Notified.
 	Position uint64
+	// FromNonAdmin means that a caller other than an administrator has chosen the URL.
+	FromNonAdmin bool
 	// Later is the number of events that follow already.
 	Later int
 }
@@ -228,7 +230,7 @@ func (s *State) NextNotice(generation uint64) *Notice {
 	n := &Notice{
 		URL: f.Url, Allow: s.core.Settings.GetNotifyAllow(), Cluster: s.core.ClusterId,
 		World: f.World, Team: f.Team, Generation: generation, ForgottenMs: f.ForgottenUnixMs,
-		Skipped: f.Skipped,
+		Skipped: f.Skipped, FromNonAdmin: f.FromNonAdmin,
 		Dropped: positionOf(events[0], generation) - f.Notified - 1, // the gap before the first event
 	}
 	bytes := 0

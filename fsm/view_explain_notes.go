@@ -136,6 +136,7 @@ func (s *State) describeLoss(h *host) (text string, refused bool) {
 // addNotesOnWorld adds the notes on a living world as a whole. r must have its MissingCount.
 func (s *State) addNotesOnWorld(r *musterv1.ExplainResponse, w *world) {
 	s.explainRestart(r, w)
+	s.explainPause(r, w)
 	s.explainDrain(r, w)
 	explainRequeues(r, w.rec)
 	s.explainWarnings(r, w)
@@ -173,6 +174,12 @@ func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
 func (s *State) explainDrain(r *musterv1.ExplainResponse, w *world) {
 	if w.rec.Stop != 0 {
 		return
+	}
+	for _, p := range w.places.Values() {
+		if h := s.hostAt(p.Host); h.drainWaits() && !h.awaitsDrain() {
+			addNote(r, "its host %s is draining, and waits for it to end", h.name)
+			break
+		}
 	}
 	m := s.nextMove(w)
 	if h, at := s.nextDrained(w); h != nil && (m.host == nil || at < m.deadlineNs) {
@@ -301,6 +308,7 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 	case w.rec.AwaitsImage:
 		s.explainImageWait(r, w)
 	case s.onlyAwaitsLateHost(w): // see explainLateHosts
+	case len(w.rec.Predecessors) > 0: // see explainPause
 	case hasProgram && w.rec.MasterPort == 0:
 		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the ranks meet")
 	case s.awaitsMaster(w) && s.anyPlaceLacksOrders(w):
@@ -355,7 +363,7 @@ func (s *State) explainUnixUser(r *musterv1.ExplainResponse, w *world) {
 		names = append(names, h.name)
 	}
 	if len(names) > 0 {
-		addNote(r, "it avoids %s, which cannot run programs as the Unix user %s", printNames(names), w.rec.UnixUser)
+		addNote(r, "it avoids %s, which cannot run %s", printNames(names), describeAccount(w.rec))
 	}
 }
 

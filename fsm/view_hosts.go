@@ -269,7 +269,7 @@ func (s *State) viewHostedPlace(h *host, p *musterv1.PlaceRecord) *musterv1.Host
 	from, to := RanksOf(w, p.Place)
 	return &musterv1.HostedPlace{
 		World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices, Owner: w.Owner,
-		DrainEffect: s.drainEffectOnPlace(h, p),
+		DrainEffect: s.drainEffectOnPlace(h, p), DelaysDrain: s.delaysDrain(p),
 	}
 }
 

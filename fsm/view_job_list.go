@@ -506,6 +506,9 @@ func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, l *JobList) *muste
 		if rec.LateHosts != nil && rec.Condition.Status == musterv1.Status_STATUS_STARTING {
 			v.Reason = describeLateHosts(rec.LateHosts)
 		}
+		if len(rec.Predecessors) > 0 && rec.Condition.Status == musterv1.Status_STATUS_STARTING {
+			v.Reason = s.describePredecessors(rec)
+		}
 		return v
 	}
 	v := newSummary(headOfWorld(rec), nil, rec.Totals)

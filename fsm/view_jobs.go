@@ -554,3 +554,36 @@ func (s *State) explainPast(rights Rights, q *musterv1.ExplainRequest) *musterv1
 	addNote(r, "only its record in the history is left; `muster jobs --since` lists it")
 	return r
 }
+
+// OutcomeOfReplica returns the final status of a replica or task by the stored outcomes of its job;
+// 0 if it has none.
+func OutcomeOfReplica(spec *musterv1.JobSpec, blocks []*musterv1.JobOutcomes, replica *musterv1.Replica) musterv1.Status {
+	position := replica.Number
+	if spec.Array != nil {
+		position, _ = positionOfTask(spec.Array, replica.Number)
+	}
+	role, i := roleIndex(spec, replica.Role), int(position%outcomesPerBlock)*outcomeBytes
+	for _, block := range blocks {
+		if int(block.Role) != role || block.First != position-position%outcomesPerBlock || i >= len(block.Outcomes) {
+			continue
+		}
+		switch block.Outcomes[i] {
+		case noOutcome:
+		case outcomeCompleted:
+			return musterv1.Status_STATUS_COMPLETED
+		case outcomeStopped:
+			return musterv1.Status_STATUS_STOPPED
+		default:
+			return musterv1.Status_STATUS_FAILED
+		}
+	}
+	return 0
+}
+
+// CountOutcomes returns the number of replicas or tasks that have ended, by the stored outcomes.
+func CountOutcomes(blocks []*musterv1.JobOutcomes) (n uint32) {
+	for _, block := range blocks {
+		n += tallyOf(block.Outcomes).all()
+	}
+	return n
+}

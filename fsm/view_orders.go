@@ -152,7 +152,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 	worldSize, _ := wantedSize(spec)
 	devices, onlyDevices := s.devicesOf(w, place, rec.rank-from)
 	logFile, errorFile := s.outputFilesOf(w, rec.rank)
-	return describeMpirun(w, &musterv1.SpawnOrder{
+	order := &musterv1.SpawnOrder{
 		// The identity of the run.
 		Proc:       rec.ref(),
 		Pass:       s.passOf(w, rec),
@@ -180,6 +180,9 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		UnixUser:     w.rec.UnixUser,
 		Unprivileged: w.rec.Unprivileged,
 
+		FromStranger:   s.isStrangerOnHost(w, rec.rank),
+		ProtectsImages: wasSubmittedUnder(w.rec, imagesAreReadOnly),
+
 		// Its room.
 		Devices:      devices,
 		OnlyDevices:  onlyDevices,
@@ -199,7 +202,17 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		ErrorFile:       errorFile,
 		SharesErrorFile: errorFile != "" && sharesFile(spec, spec.ErrorFile),
 		Private:         w.isPrivate(),
-	})
+	}
+	return describeMpirun(w, s.describePause(w, rec, order))
+}
+
+// isStrangerOnHost returns SpawnOrder.FromStranger for a rank of w.
+func (s *State) isStrangerOnHost(w *world, rank uint32) bool {
+	if !w.rec.FromNonAdmin {
+		return false
+	}
+	h := s.hostOf(w, rank)
+	return h == nil || h.rec.Owner != w.rec.Owner
 }
 
 // timeLeftOfScript returns SpawnOrder.TimeLeftNs. It does not depend on the clock, so an order that

@@ -43,6 +43,8 @@ type PoolHost struct {
 	Labels []*musterv1.Label
 	// Open is true if the host takes places.
 	Open bool
+	// HasLeft is true if its agent was stopped.
+	HasLeft bool
 	// BackfillEndNs is set if the host is not open, but takes worlds that have ended by then.
 	BackfillEndNs int64
 	// Free is the unused room, even if the host is not open. An amount is negative if the host has
@@ -63,6 +65,7 @@ func (s *State) PoolHost(number uint32) (_ PoolHost, ok bool) {
 		Name:      h.name,
 		Labels:    h.labels,
 		Open:      h.closed == noObstacle,
+		HasLeft:   h.hasLeft,
 		Free:      h.unused(),
 		Allowance: h.allowance,
 
@@ -156,7 +159,7 @@ func (s *State) viewPoolWorld(w *world, vacant []uint32) PoolWorld {
 	pw.GoneByNs = min(pw.StopsByNs, s.stopEndWithoutLeases(w))
 	waits := len(vacant) > 0
 	wantsToMove := w.rec.Stop == 0 && w.rec.Move.GetRoom() != musterv1.PlannedMove_ROOM_UNSPECIFIED
-	if waits || wantsToMove || w.rec.Spec.GetElastic() != nil {
+	if waits || wantsToMove || w.rec.AwaitsRoom || w.rec.Spec.GetElastic() != nil {
 		for _, h := range w.reserved.Values() {
 			pw.Reserved = append(pw.Reserved, h.rec.Number)
 		}

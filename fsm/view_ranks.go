@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"iter"
 	"slices"
 	"time"
 
@@ -341,16 +340,6 @@ func (v *Supervision) Answer() *musterv1.WorldSupervisionResponse {
 	}
 	v.members = nil
 	return v.answer
-}
-
-// unhealthyMembers yields the supervised members that are unhealthy, in order of rank.
-func (w *world) unhealthyMembers() iter.Seq2[uint32, Slot] {
-	return func(yield func(uint32, Slot) bool) {
-		w.unhealthy.Scan(func(rank uint32) bool {
-			slot, _ := w.members.at(rank)
-			return yield(rank, slot)
-		})
-	}
 }
 
 // maxStopOutcomes is the number of targets on a page of ViewStop.

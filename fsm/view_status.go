@@ -77,6 +77,8 @@ func (read StepReader) PoolStatus() (*musterv1.PoolStatus, error) {
 			return 1
 		}
 		switch state := h.rec.Scheduling.GetState(); {
+		case s.hasLeft(h):
+			p.Left++
 		case !s.hostRecord(h).isAlive():
 			p.Lost++
 		case !h.isDraining() && !h.isInService():
@@ -107,6 +109,14 @@ func (s *State) addRoomToPoolStatus(p *musterv1.PoolStatus, h *host) {
 
 // ClusterID returns the cluster's id; empty before the first TermStart.
 func (s *State) ClusterID() string { return s.core.ClusterId }
+
+// OriginalClusterID is ClusterID, but empty once the cluster may start the ranks of another one.
+func (s *State) OriginalClusterID() string {
+	if s.core.RestoreEpoch != 0 || s.core.IsDeclaredNew {
+		return ""
+	}
+	return s.core.ClusterId
+}
 
 // Epoch returns the first number of the present history. A restore begins a new history.
 func (s *State) Epoch() uint64 { return s.core.Epoch }

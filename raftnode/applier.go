@@ -46,6 +46,7 @@ type applier struct {
 	// at describes a snapshot of the present state. It is guarded by mu.
 	at      raft.SnapshotMeta
 	digests digestLog
+	tail    logTail
 	bytes   atomic.Int64           // of log applied since the last snapshot
 	entries atomic.Uint64          // applied since the process started
 	parked  atomic.Pointer[string] // why; nil while entries are applied
@@ -93,6 +94,7 @@ func (a *applier) Apply(l *raft.Log) any {
 		return &applied{term: l.Term, err: ErrNotServing}
 	}
 	a.entries.Add(1)
+	a.tail.add(len(l.Data))
 	if a.bytes.Add(int64(len(l.Data))); a.isSnapshotDue() {
 		signal(a.snapshotDue)
 	}

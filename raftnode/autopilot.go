@@ -125,7 +125,7 @@ func (p *pilot) FetchServerStats(ctx context.Context, servers map[raft.ServerID]
 			continue
 		}
 		stats.LastContact = -1
-		if lag, serves := p.n.network.Lag(string(id)); serves {
+		if lag, serves := p.n.network.Lag(string(id)); serves && !p.n.network.IsLate(string(id)) {
 			contact, _ := p.transport.LastAck(string(id))
 			stats.LastContact, stats.LastIndex = time.Since(contact), stats.LastIndex-min(lag, stats.LastIndex)
 		}

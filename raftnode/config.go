@@ -47,6 +47,7 @@ type Config struct {
 	// SnapshotBytes is how much log is applied between snapshots.
 	SnapshotBytes int64
 	// TrailingLogs is how many entries a snapshot leaves in the log, for followers that missed few.
+	// It leaves fewer if they are large.
 	TrailingLogs uint64
 
 	// DiskFence is how late a write to the disk may be before the node stops leading and voting.

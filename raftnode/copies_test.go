@@ -123,7 +123,6 @@ func TestCopy_IsKeptOut(t *testing.T) {
 			c.takeCopy(m)
 			write(c.t, c.cluster, "after the copy")
 			c.RequireConverged()
-			settle() // A follower applies an entry before the leader learns that it has it.
 			c.Kill(m.Name)
 			c.startCopy(copyAddress)
 			time.Sleep(time.Second)

@@ -53,6 +53,7 @@ var diskMutants = []mutant{
 		"	next, err := kept.writeCopy(", "delete(kept.values, string(voteKey))\nnext, err := kept.writeCopy(",
 	}}},
 	{"the covered log is deleted before its copy exists", "covered", "", edits{"storage/covered.go": {
+		`	"math"`, `"math"; "os"`,
 		"	next, err := kept.writeCopy(", "_ = os.RemoveAll(filepath.Join(in.dir, walDir))\nnext, err := kept.writeCopy(",
 	}}},
 

@@ -22,7 +22,8 @@
 //   - failover detects a crashed or silent leader before Raft's timers do.
 //   - compareDigests finds nodes whose states diverge.
 //   - runAutopilot checks the health of the servers during a Term, and adjusts their votes.
-//   - takeSnapshots triggers snapshots by the size of the log.
+//   - takeSnapshots triggers snapshots by the size of the log, and reclaimSpace by that of the
+//     free space.
 //   - scrub rereads the files, and watchFiles replaces damaged ones.
 //   - resolveDoubt and finishRepair bring back a node that has started after damage.
 //

@@ -130,10 +130,9 @@ func (n *Node) endDoubt() error {
 	if err := n.storage.SetDoubt(nil); err != nil {
 		return err
 	}
-	r := n.raft.Load()
-	c := r.ReloadableConfig()
-	c.HeartbeatTimeout, c.ElectionTimeout = n.cfg.Timeout, n.cfg.Timeout
-	_ = r.ReloadConfig(c) // It only validates them, and these are the usual ones.
+	n.raft.Load().reload(func(c *raft.ReloadableConfig) {
+		c.HeartbeatTimeout, c.ElectionTimeout = n.cfg.Timeout, n.cfg.Timeout
+	})
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 type engine struct {
 	*raft.Raft
 	transport *peers.Transport
+	reloading sync.Mutex // held during a change of Raft's settings
 	stopOnce  sync.Once
 	stopped   chan struct{} // closed when the goroutines of Raft have returned
 }
@@ -25,6 +26,19 @@ func (e *engine) LastContact() time.Time {
 		return confirmed
 	}
 	return last
+}
+
+// reload changes some of Raft's settings.
+func (e *engine) reload(change func(*raft.ReloadableConfig)) {
+	e.reloading.Lock()
+	defer e.reloading.Unlock()
+	c := e.ReloadableConfig()
+	change(&c)
+	_ = e.ReloadConfig(c) // It only validates them, and these are usual ones.
+}
+
+func (e *engine) setTrailingLogs(entries uint64) {
+	e.reload(func(c *raft.ReloadableConfig) { c.TrailingLogs = entries })
 }
 
 // result waits for a future, but only until Raft has stopped.

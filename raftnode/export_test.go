@@ -43,3 +43,6 @@ func (n *Node) SetVote(ctx context.Context, id string, votes bool) error {
 	}
 	return n.reconfigure(ctx, func(c *reconfiguration) error { return c.take(ctx, s) })
 }
+
+// TrailingBytes limits the entries that a snapshot leaves in the log.
+const TrailingBytes = trailingBytes

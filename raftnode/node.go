@@ -69,6 +69,7 @@ type Node struct {
 	starting      sync.Mutex    // held while Raft starts
 	reconfiguring chan struct{} // capacity one: full during a change of the members
 	transferring  chan struct{} // capacity one: full while a transfer of leadership keeps the log as it is
+	snapshotting  chan struct{} // capacity one: full during a call of snapshot
 
 	stateMu sync.Mutex
 	role    Role // while raft is nil
@@ -94,7 +95,7 @@ func Start(cfg Config) (*Node, error) {
 		terms: make(chan *Term, 1), renewals: make(chan *Term, 1), resignations: make(chan resignation, 1),
 		parked: make(chan struct{}, 1), adopted: make(chan struct{}, 1), outdated: make(chan struct{}, 1), fenceChanged: make(chan struct{}, 1),
 		role: RoleStarting, pending: map[*pendingEntry]struct{}{}, reconfiguring: make(chan struct{}, 1),
-		transferring: make(chan struct{}, 1), reopen: make(chan error, 1),
+		transferring: make(chan struct{}, 1), snapshotting: make(chan struct{}, 1), reopen: make(chan error, 1),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.applier = &applier{machine: cfg.Machine, logger: n.logger, snapshotBytes: cfg.SnapshotBytes, snapshotDue: make(chan struct{}, 1),
@@ -117,6 +118,7 @@ func Start(cfg Config) (*Node, error) {
 		Heartbeat: cfg.Timeout / heartbeatsPerTimeout, Repair: n.answerRepair, Forgot: n.followerForgot,
 	})
 	n.applier.onMembers = n.membersCommitted
+	n.applier.tail.maxEntries = cfg.TrailingLogs
 	n.reportDropped()
 	n.network.Start()
 	go n.run()
@@ -152,6 +154,7 @@ func (n *Node) run() {
 			tasks.Go(n.finishRepair)
 			tasks.Go(n.scrub)
 			tasks.Go(n.watchFiles)
+			tasks.Go(n.reclaimSpace)
 		}
 		defer tasks.Wait()
 		err = n.serve()

@@ -68,7 +68,7 @@ func (n *Node) condition(ctx context.Context, id string) (live, works bool) {
 	live = !w.GetImpaired() || w.GetLastIndex() >= committed
 	if w.GetFiles() == musterv1.PeerWelcome_FILES_IN_DOUBT { // The removal of a dead voter, which needs it, ends its doubt.
 		lag, _ := n.network.Lag(id)
-		return live, live && lag <= MaxLag
+		return live, live && lag <= MaxLag && !n.network.IsLate(id)
 	}
 	return live, live && n.keepsUp(id)
 }
@@ -79,8 +79,13 @@ func (n *Node) probe(ctx context.Context, id string) bool {
 	return works
 }
 
-// keepsUp reports whether another server served and had caught up when it last answered a call.
+// keepsUp reports whether another server served and had caught up when it last answered a call,
+// and is not late since.
 func (n *Node) keepsUp(id string) bool {
 	lag, serves := n.network.Lag(id)
-	return serves && lag <= MaxLag
+	return serves && lag <= MaxLag && !n.network.IsLate(id)
 }
+
+// DueIndex returns the last entry that the cluster had applied peers.MaxDelay ago, as far as this
+// node knows. A server that has not applied it does not keep up.
+func (n *Node) DueIndex() uint64 { return n.network.DueIndex() }

@@ -81,6 +81,32 @@ func (n *Node) HandOver(ctx context.Context) error {
 	}
 }
 
+// LeavesMajority reports whether the other voters that answer this leader now are a majority of
+// all. Status.FailureTolerance is seconds old, and 0 at the start of a term.
+func (n *Node) LeavesMajority(ctx context.Context) bool {
+	r, voters := n.raft.Load(), n.voters()
+	needed := len(voters)/2 + 1
+	others := slices.DeleteFunc(voters, func(id string) bool { return id == n.storage.Identity().ServerID })
+	if r == nil || len(others) < needed {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, minAnswerTime)
+	defer cancel()
+	t := &transfer{n: n, r: r, term: r.CurrentTerm()}
+	for t.callRoll(); ctx.Err() == nil && n.ctx.Err() == nil; n.sleep(transferPollInterval) {
+		answers := 0
+		for _, id := range others {
+			if _, round := r.transport.LastAck(id); round >= t.round {
+				answers++
+			}
+		}
+		if answers >= needed {
+			return true
+		}
+	}
+	return false
+}
+
 // transfer is one call of TransferLeadership.
 type transfer struct {
 	n          *Node

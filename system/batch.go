@@ -227,7 +227,7 @@ func (b *batch) addOther(s *fsm.State, g group, h heartbeat) {
 
 // verdictOn returns a copy of v that is about s.
 func verdictOn(s subject, v *musterv1.Verdict) *musterv1.Verdict {
-	// Omits WithinNs, Vacated: they are for hosts, whose runs are never packed.
+	// Omits WithinNs, Vacated, Replaced: they are for hosts, whose runs are never packed.
 	return &musterv1.Verdict{Proc: s.Ref(), Kind: v.GetKind(), Status: v.GetStatus(), HeldOrder: s.order}
 }
 

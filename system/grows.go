@@ -25,7 +25,8 @@ func GrowsState(s *fsm.State, c *musterv1.Command) bool {
 	case *musterv1.Command_Start:
 		return !s.Answered(b.Start.GetMeta())
 	case *musterv1.Command_ScheduleHost:
-		return b.ScheduleHost.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && !s.Answered(b.ScheduleHost.GetMeta())
+		q := b.ScheduleHost
+		return q.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && !q.GetRemove() && !s.Answered(q.GetMeta())
 	case *musterv1.Command_RestoreBegin:
 		return !s.Answered(b.RestoreBegin.GetMeta())
 	case *musterv1.Command_RestoreChunk:

@@ -54,6 +54,10 @@ func (s *System) Restore(ctx context.Context, caller *musterv1.Caller, meta *mus
 	begin.Header, begin.UnixMicros, begin.RestoreId = file.header, uint64(time.Now().UnixMicro()), make([]byte, 16)
 	_, _ = rand.Read(begin.RestoreId) // never fails
 	begin.Meta = s.renewedMeta(meta)
+	if err := s.checkFits(ctx, meta, file); err != nil {
+		refusal := &musterv1.Refusal{Reason: musterv1.Reason_REASON_BAD_STATE_FILE, Message: err.Error()} // A client would retry REASON_DISK.
+		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}, nil
+	}
 	out, err := proposeStep(ctx, l.term, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreBegin{RestoreBegin: begin}})
 	if err != nil || out.GetBody() != nil { // refused, or the answer to a repeated request
 		return out, err
@@ -65,6 +69,25 @@ func (s *System) Restore(ctx context.Context, caller *musterv1.Caller, meta *mus
 	return proposeStep(ctx, l.term, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{
 		RestoreId: begin.RestoreId, Trailer: file.trailer,
 	}}})
+}
+
+// CheckSpaceWith registers f, which returns an error unless the disks of the servers have some
+// bytes to spare for a restore. Call it before Lead.
+func (s *System) CheckSpaceWith(f func(ctx context.Context, bytes int64) error) { s.checkSpace = f }
+
+// checkFits returns an error if a file would fill a disk. The log takes up to twice the size of
+// the chunks, since its store writes beside its old pages, and a snapshot of the new state follows.
+func (s *System) checkFits(ctx context.Context, meta *musterv1.RequestMeta, file *upload) error {
+	var isRepeated bool // The first attempt has taken the space, and this one only needs its answer.
+	s.state.Read(func(st *fsm.State) { isRepeated = st.Answered(meta) })
+	if isRepeated || s.checkSpace == nil {
+		return nil
+	}
+	needed := file.recordBytes
+	for _, chunk := range file.chunks {
+		needed += 2 * int64(len(chunk))
+	}
+	return s.checkSpace(ctx, needed)
 }
 
 // renewedMeta returns the meta of a restore as if the request were first sent now, unless it may
@@ -101,6 +124,8 @@ type upload struct {
 	header  *musterv1.SnapshotHeader
 	chunks  [][]byte // compressed
 	trailer *musterv1.SnapshotTrailer
+
+	recordBytes int64 // before compression
 }
 
 // receive reads a state file of at most maxBytes, and checks it as the state machine will. The
@@ -117,6 +142,7 @@ func receive(r io.Reader, maxBytes int64) (*upload, error) {
 	file := &upload{header: f.Header()}
 	var records []byte // of the next chunk, written by fsm.AppendRecord
 	pack := func() {
+		file.recordBytes += int64(len(records))
 		chunk := fsm.PackRecords(records)
 		if unused := cap(chunk) - len(chunk); unused > len(chunk)/16 { // Ciphertexts leave almost none.
 			chunk = bytes.Clone(chunk)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -21,7 +23,8 @@ type Session struct {
 	acked    func(uint64)
 	verdicts func([]*musterv1.Verdict)
 
-	reporter *reporter // nil before Hello
+	reporter *reporter                        // nil before Hello
+	host     atomic.Pointer[musterv1.ProcRef] // the first host that it speaks for
 }
 
 // Attach opens a session in the published term. The callbacks must not block. The error is
@@ -53,6 +56,9 @@ func (s *Session) Settings() *musterv1.MemberSettings {
 		if st.Settings().GetOrphanStop() {
 			settings.OrphanNs = st.Settings().GetOrphanNs()
 		}
+		if host := s.host.Load(); host != nil {
+			settings.ClusterId, settings.Extension = st.ClusterID(), st.ExtensionOf(host.GetRank())
+		}
 	})
 	return settings
 }
@@ -76,6 +82,10 @@ func (s *Session) Hello(ctx context.Context, h *musterv1.Hello) (verdicts []*mus
 	}
 	s.l.state.Read(func(st *fsm.State) { number = st.Number() })
 	speaksFor = accepted(h, verdicts)
+	isHost := func(m *musterv1.HelloMember) bool { return m.Proc.GetRole() == musterv1.Role_ROLE_HOST }
+	if i := slices.IndexFunc(speaksFor, isHost); i >= 0 {
+		s.host.Store(speaksFor[i].Proc)
+	}
 	s.l.absent.remove(speaksFor)
 	s.l.returns.count(speaksFor)
 	s.l.routes.Remove(speaksFor) // the client repeats its interests
@@ -137,8 +147,7 @@ func splitHello(h *musterv1.Hello) []*musterv1.Hello {
 		reserve(m, nil)
 		part.Members = append(part.Members, m)
 		if m.Proc.GetRole() == musterv1.Role_ROLE_HOST {
-			// Omits Held, Worlds, Features, Unwell, Address, MilliCpus, MemoryBytes, Survivors: the first
-			// mention of the host has them.
+			// Omits 9 fields: the first mention of the host has them.
 			hosts = append(hosts, &musterv1.HelloMember{Proc: m.Proc, HighestOrder: m.HighestOrder, Nonce: m.Nonce, Again: true})
 		}
 	}

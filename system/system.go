@@ -32,7 +32,8 @@ type System struct {
 	poster    webhook.Poster
 	reword    func([]*musterv1.Event) // may be nil
 
-	participants participants // may be nil
+	participants participants                                 // may be nil
+	checkSpace   func(ctx context.Context, bytes int64) error // may be nil
 
 	leftOldRules bool // this node has led under old rules, and served no term since; belongs to the caller of Lead
 

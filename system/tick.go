@@ -1,9 +1,11 @@
 package system
 
 import (
+	"context"
 	"time"
 
 	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
 	"muster/system/clock"
 	"muster/system/health"
 )
@@ -85,4 +87,20 @@ func (r *rollCall) advance(s *fsm.State) (isComplete bool) {
 		r.next++
 	}
 	return r.next >= s.Slots()
+}
+
+// ExtendLeases moves the pause deadlines of all living hosts, for a leader that is about to stop
+// and leaves no majority. It does nothing if no host pauses its runs.
+func (s *System) ExtendLeases(ctx context.Context) (isExtended bool, _ error) {
+	l, err := s.admitted()
+	if err != nil {
+		return false, err
+	}
+	isNeeded := false
+	l.state.Read(func(st *fsm.State) { isNeeded = st.HasPausingHosts() })
+	if !isNeeded {
+		return false, nil
+	}
+	_, err = l.term.Propose(ctx, &musterv1.Command{Body: &musterv1.Command_Tick{Tick: &musterv1.Tick{Stopping: true}}})
+	return err == nil, err
 }

@@ -13,7 +13,7 @@ x-server: &server
     MUSTER_AUTO_REPAIR: "true"
     MUSTER_PEERS: n1=n1:7380,n2=n2:7380,n3=n3:7380
     MUSTER_SAVE_EVERY: 1h
-    MUSTER_SAVE_DIR: /data/saves
+    MUSTER_SAVE_DIR: /backups
     MUSTER_SECRET: ${MUSTER_SECRET:?put the output of 'muster secret new' into .env}
 
 # The agent is root so that programs can be another user, who cannot read its token.
@@ -32,13 +32,13 @@ x-host: &host
   healthcheck: {disable: true} # an agent has no port
 
 services:
-  n1: {<<: *server, command: [server, --node=n1], volumes: ["n1:/data"]}
-  n2: {<<: *server, command: [server, --node=n2], volumes: ["n2:/data"]}
-  n3: {<<: *server, command: [server, --node=n3], volumes: ["n3:/data"]}
+  n1: {<<: *server, command: [server, --node=n1], volumes: ["n1:/data", "n1-backups:/backups"]}
+  n2: {<<: *server, command: [server, --node=n2], volumes: ["n2:/data", "n2-backups:/backups"]}
+  n3: {<<: *server, command: [server, --node=n3], volumes: ["n3:/data", "n3-backups:/backups"]}
   h1: {<<: *host, hostname: h1, volumes: ["h1:/data"]}
   h2: {<<: *host, hostname: h2, volumes: ["h2:/data"]}
 
-volumes: {n1: {}, n2: {}, n3: {}, h1: {}, h2: {}}
+volumes: {n1: {}, n2: {}, n3: {}, n1-backups: {}, n2-backups: {}, n3-backups: {}, h1: {}, h2: {}}
 
 secrets:
   invitation: {file: ./host.invitation}

@@ -61,7 +61,7 @@ spec:
             - --peers=muster-0=muster-0.$(DOMAIN):7380,muster-1=muster-1.$(DOMAIN):7380,muster-2=muster-2.$(DOMAIN):7380
             - --join=muster-0.$(DOMAIN):7380,muster-1.$(DOMAIN):7380,muster-2.$(DOMAIN):7380
             - --save-every=1h
-            - --save-dir=/data/saves
+            - --save-dir=/backups
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -97,9 +97,17 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: backups, mountPath: /backups}
   volumeClaimTemplates:
     - metadata:
         name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}
+    # A claim of their own lets the backups outlast the data.
+    - metadata:
+        name: backups
       spec:
         accessModes: [ReadWriteOnce]
         resources:

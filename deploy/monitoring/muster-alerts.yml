@@ -150,7 +150,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Server {{ $labels.instance }} does not save the state when it leads"
-          description: "Give all servers --save-every and --save-dir."
+          description: "Remove '--save-every never' from this server."
           manual: deploy/docs/guides/backups.md
 
       # The brake is on for one lease, which may pass between two scrapes. The counter remembers it.

@@ -1,6 +1,5 @@
 #!/bin/sh
-# This starts and restarts nothing: servers must be upgraded one at a time, and restarting an agent
-# stops its jobs.
+# This starts and restarts nothing: servers must be upgraded one at a time, and before the agents.
 set -eu
 sh /usr/share/muster/deploy/systemd/configure.sh
 

@@ -50,12 +50,11 @@ follow() {
 	echo "$1 $2" >>"$LAB/followed"
 }
 
-# A container cannot fence GPUs.
 set_up() {
 	podman network create --internal --disable-dns --subnet 10.0.0.0/24 --gateway 10.0.0.254 machines
 	for n in n1 n2 n3; do boot $n; done
 	for page in guides/install guides/monitoring; do
-		for i in $(seq "$(grep -c '^# On .*:$' deploy/docs/$page.md)"); do EDIT='s/ --fence-gpus//' follow $page "$i"; done
+		for i in $(seq "$(grep -c '^# On .*:$' deploy/docs/$page.md)"); do follow $page "$i"; done
 	done
 }
 

@@ -47,13 +47,18 @@ func (p *Pool) AddHost(name string, offer *musterv1.HostSpec, labels ...*musterv
 	p.hosts[name], p.nonces[host.Incarnation] = host, join.Nonce
 }
 
-// RemoveHost lets a host leave. Its programs are lost.
+// RemoveHost lets a host leave for good. Its programs are lost.
 func (p *Pool) RemoveHost(name string) {
 	host := p.hosts[name]
 	for _, world := range p.programs {
 		world.runs = slices.DeleteFunc(world.runs, func(r run) bool { return r.host.Rank == host.Rank })
 	}
 	p.Do(p.Leave(host))
+	if _, isRemembered := p.State.PoolHost(host.Rank); isRemembered {
+		p.Do(&musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: &musterv1.ScheduleHostRequest{
+			Meta: p.Meta(), Host: name, Remove: true,
+		}}})
+	}
 }
 
 // Runs reports whether a program of a world runs, and none was asked to stop.

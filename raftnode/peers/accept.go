@@ -102,16 +102,23 @@ func (n *Network) answer(c *conn) (again bool) {
 
 // noteAddress records a caller's address if it is a member, or if it has the name of a known node
 // that is not connected. So the others find a server that is going to rejoin, even on another
-// machine.
+// machine. The address in a member's probe is only the last one that calls try.
 func (n *Network) noteAddress(hello *musterv1.PeerHello, accepted bool) {
-	switch node := storage.NodeName(hello.GetServerId()); {
+	server, address := hello.GetServerId(), hello.GetAddress()
+	node := storage.NodeName(server)
+	isKnown := n.Address(node) != ""
+	origin := latest
+	if hello.GetPurpose() == musterv1.PeerHello_PURPOSE_PROBE && n.mayBeMember(server, hello.GetClusterId()) {
+		origin = claimed
+	}
+	switch {
 	case accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_RAFT:
-		n.addresses.set(node, hello.GetAddress(), latest, confirmed)
+		n.addresses.set(node, address, latest, confirmed)
 	case hello.GetClusterId() != "" && hello.GetClusterId() != n.cfg.Storage.Identity().ClusterID:
-	case n.Address(node) == "" && slices.Contains(n.neededServers(), hello.GetServerId()): // for example, if the leader that added it has died
-		n.addresses.set(node, hello.GetAddress(), latest, relayed)
-	case len(n.addresses.of(node)) > 0 && !n.connected(func(server string) bool { return storage.NodeName(server) == node }):
-		n.addresses.set(node, hello.GetAddress(), latest)
+	case !isKnown && slices.Contains(n.neededServers(), server): // for example, if the leader that added it has died
+		n.addresses.set(node, address, origin, claimed)
+	case isKnown && !n.connected(func(other string) bool { return storage.NodeName(other) == node }):
+		n.addresses.set(node, address, origin)
 	}
 }
 

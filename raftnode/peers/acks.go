@@ -53,6 +53,18 @@ func (a *acks) recordStored(server string, req *raft.AppendEntriesRequest) {
 	}
 }
 
+// noteCommittedOnFollowers records a commit for the followers that have stored it. One that dies
+// now confirms no later message, and an outdated copy of it would pass for a move.
+func (t *Transport) noteCommittedOnFollowers(committed position) {
+	t.acks.mu.Lock()
+	defer t.acks.mu.Unlock()
+	for server, end := range t.acks.stored {
+		if end.term == committed.term {
+			t.network.noteCommitted(server, min(end.index, committed.index))
+		}
+	}
+}
+
 // Stored returns the index up to which a follower has confirmed the log during a term of this node.
 func (t *Transport) Stored(server string, term uint64) uint64 {
 	t.acks.mu.Lock()

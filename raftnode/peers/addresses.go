@@ -27,6 +27,7 @@ const (
 	confirmed                // the same for a member; it survives a restart
 	configured               // by the operator
 	relayed                  // by another node
+	claimed                  // in a probe by a member, or by a copy of it: see mayBeMember
 	sources
 )
 
@@ -73,10 +74,20 @@ func (b *addressBook) set(node, address string, from ...source) {
 	if address == "" || len(address) > maxAddress || !ok && (len(b.nodes) >= maxNodes || storage.CheckName(node) != nil) {
 		return
 	}
+	if slices.Contains(from, confirmed) {
+		known[claimed] = ""
+	}
 	for _, s := range from {
 		known[s] = address
 	}
 	b.nodes[node] = known
+}
+
+// mayBeMember reports whether a probe must not move the address of a server. A copy sends and
+// answers probes although it is kept out, and this node may not know yet that it is one.
+func (n *Network) mayBeMember(server, cluster string) bool {
+	isOfThisCluster := cluster != "" && cluster == n.cfg.Storage.Identity().ClusterID
+	return isOfThisCluster || slices.Contains(n.neededServers(), server)
 }
 
 // memberAddresses returns the addresses of the members, by node name.
@@ -130,9 +141,11 @@ func (n *Network) MembersChanged() {
 	}
 }
 
-// followMembers keeps connections to all members ready, and their addresses on disk.
+// followMembers keeps connections to all members ready, and their addresses on disk. It also keeps
+// the milestones.
 func (n *Network) followMembers() {
 	for stored := n.cfg.Storage.Addresses(); ; {
+		n.noteMilestone()
 		n.keepSpares(n.memberAddresses())
 		for server, c := range n.digestConns.Range {
 			if !slices.Contains(n.cfg.Members(), server.(string)) && n.digestConns.CompareAndDelete(server, c) {

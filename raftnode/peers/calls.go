@@ -32,35 +32,6 @@ func (n *Network) ProbeLatest(ctx context.Context, node string) (*musterv1.PeerW
 	return w, c.Close()
 }
 
-// progress is the state of a node at its last answer to a call.
-type progress struct {
-	server string
-	lag    uint64
-	serves bool
-	files  musterv1.PeerWelcome_Files
-}
-
-// noteProgress records an answer. applied is this node's index before the call.
-func (n *Network) noteProgress(node string, w *musterv1.PeerWelcome, applied uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	// A claimant's progress does not count, since an older greeting of it may be under way.
-	if h, ok := n.holders[w.GetServerId()]; ok && h.process == w.GetProcessId() {
-		h.committed = max(h.committed, w.GetAppliedIndex())
-		n.holders[w.GetServerId()] = h
-	}
-	n.progress[node] = progress{w.GetServerId(), applied - min(applied, w.GetAppliedIndex()), !w.GetImpaired(), w.GetFiles()}
-}
-
-// Lag returns by how many applied entries a server trailed this one when it last answered a call,
-// and whether it applied entries at all.
-func (n *Network) Lag(server string) (entries uint64, serves bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	p := n.progress[storage.NodeName(server)]
-	return p.lag, p.serves && p.server == server
-}
-
 // Digests returns the latest digests of another server's state from an index on. It keeps the
 // connection for the next call, since handshakes would be a fifth of the work of idle servers.
 func (n *Network) Digests(ctx context.Context, server string, from uint64) (*musterv1.PeerDigests, error) {
@@ -116,13 +87,13 @@ func (n *Network) Adopt(ctx context.Context, server, clusterID string) error {
 
 // dialRaft opens a connection to a server for Raft.
 func (n *Network) dialRaft(ctx context.Context, server string) (*conn, error) {
-	c, w, err := n.callMember(ctx, server, n.hello(musterv1.PeerHello_PURPOSE_RAFT, server))
+	c, callee, err := n.callMember(ctx, server, n.hello(musterv1.PeerHello_PURPOSE_RAFT, server))
 	if err != nil {
 		return nil, err
 	}
-	tracked, err := n.track(c, server, w.GetProcessId())
+	tracked, err := n.track(c, server, callee.process)
 	if err == nil {
-		n.makeHolder(calleeOf(w, n.Address(storage.NodeName(server)))) // where call has found it
+		n.makeHolder(callee)
 	}
 	return tracked, err
 }
@@ -136,15 +107,15 @@ func (n *Network) hello(p musterv1.PeerHello_Purpose, target string) *musterv1.P
 }
 
 // callMember calls a server for a purpose that requires membership. Problem reports a refusal.
-func (n *Network) callMember(ctx context.Context, server string, hello *musterv1.PeerHello) (net.Conn, *musterv1.PeerWelcome, error) {
+func (n *Network) callMember(ctx context.Context, server string, hello *musterv1.PeerHello) (net.Conn, claimant, error) {
 	node := storage.NodeName(server)
-	c, w, err := n.call(ctx, node, hello)
+	c, w, address, err := n.reach(ctx, node, hello)
 	// Raft keeps calling a removed server for some seconds. That its successor refuses is no problem.
 	// Neither is it while this node catches up through configurations from before its time.
 	if members := n.cfg.Members(); slices.Contains(members, server) && slices.Contains(members, n.cfg.Storage.Identity().ServerID) {
 		n.recordRefusal(node, err)
 	}
-	return c, w, err
+	return c, calleeOf(w, address), err
 }
 
 // recordRefusal keeps the latest refusal of a node until a call succeeds, and logs a new one.
@@ -166,26 +137,35 @@ func (n *Network) recordRefusal(node string, err error) {
 func (n *Network) call(
 	ctx context.Context, node string, hello *musterv1.PeerHello,
 ) (net.Conn, *musterv1.PeerWelcome, error) {
+	c, w, _, err := n.reach(ctx, node, hello)
+	return c, w, err
+}
+
+// reach is call, and also returns the address that has worked. The address book may have changed.
+func (n *Network) reach(
+	ctx context.Context, node string, hello *musterv1.PeerHello,
+) (net.Conn, *musterv1.PeerWelcome, string, error) {
+	isProbe := hello.GetPurpose() == musterv1.PeerHello_PURPOSE_PROBE
 	var firstErr error
 	for i, address := range n.addresses.of(node) {
 		_, applied := n.cfg.Indexes()
 		c, w, err := n.greetNode(ctx, node, address, hello)
 		n.learn(w)
 		if err == nil {
-			if i > 0 {
+			if i > 0 && (!isProbe || !n.mayBeMember(w.GetServerId(), w.GetClusterId())) {
 				n.addresses.set(node, address, latest)
 			}
 			n.noteProgress(node, w, applied)
-			return c, w, nil
+			return c, w, address, nil
 		}
 		if firstErr == nil {
 			firstErr = err
 		}
 	}
 	if firstErr == nil {
-		return nil, nil, fmt.Errorf("node %s is not in the list of peers", node)
+		return nil, nil, "", fmt.Errorf("node %s is not in the list of peers", node)
 	}
-	return nil, nil, firstErr
+	return nil, nil, "", firstErr
 }
 
 // greetNode is like greet, but an answer from any other node than the expected one is a refusal. An

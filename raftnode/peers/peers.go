@@ -97,6 +97,8 @@ type Network struct {
 	refusals map[string]string   // why a node refuses connections, by name
 	logged   map[string]bool     // refusals by this node
 
+	milestones []milestone // oldest first; about one a second
+
 	holders map[string]holder     // by server id
 	copies  map[uint64]*knownCopy // by process id
 }

@@ -41,6 +41,7 @@ type position struct{ index, term uint64 }
 // first waits for busyDelay, since its next entry carries the commit index. Committed never blocks.
 func (t *Transport) Committed(index, term uint64, busy bool) {
 	t.committed.Store(&position{index, term})
+	t.noteCommittedOnFollowers(position{index, term})
 	delay := time.Duration(0)
 	if busy {
 		delay = busyDelay

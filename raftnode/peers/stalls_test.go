@@ -105,7 +105,7 @@ func TestStall_LeaderWaitsOnlyForAFollowerThatProgresses(t *testing.T) {
 		"it stops reading":           {parts: 1, lives: time.Hour, want: followerTimeout},
 		"it reads slowly at first":   {parts: 20, pause: 6 * time.Second, lives: time.Hour, want: 2*time.Minute + followerTimeout},
 		"it hangs in a long restore": {parts: allParts, lives: 3 * time.Minute, want: 3*time.Minute + failedProbe},
-		"its restore never ends":     {parts: allParts, lives: time.Hour, want: raftsLimit},
+		"its restore never ends":     {parts: allParts, lives: time.Hour, want: raftsLimit + maxBuffered/slowestLink*time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -121,6 +121,103 @@ func TestStall_LeaderWaitsOnlyForAFollowerThatProgresses(t *testing.T) {
 				err := trans.InstallSnapshot("n2", "n2", &raft.InstallSnapshotRequest{Size: size}, &raft.InstallSnapshotResponse{}, state)
 				require.Error(t, err)
 				require.Equal(t, c.want, time.Since(began), "virtual time until: %v", err)
+			})
+		})
+	}
+}
+
+// bufferedLink takes all that is written at once, and passes it on at a rate in bytes a second.
+func bufferedLink(to net.Conn, rate int) net.Conn {
+	near, far := net.Pipe()
+	parts := make(chan []byte, 1<<12)
+	go func() {
+		defer close(parts)
+		for {
+			part := make([]byte, 16<<10)
+			n, err := far.Read(part)
+			if err != nil {
+				return
+			}
+			parts <- part[:n]
+		}
+	}()
+	go func() {
+		defer to.Close()
+		for part := range parts {
+			time.Sleep(time.Duration(len(part)) * time.Second / time.Duration(rate))
+			_, _ = to.Write(part)
+		}
+	}()
+	go func() { _, _ = io.Copy(far, to) }()
+	return near
+}
+
+// The caller has written all long before the follower has it.
+func TestStall_CallsOutlastASlowLink(t *testing.T) {
+	const size = 2 << 20
+	entries := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Data: make([]byte, size)}}}
+	for name, call := range map[string]func(*raft.NetworkTransport) error{
+		"entries": func(trans *raft.NetworkTransport) error {
+			return trans.AppendEntries("n2", "n2", entries, &raft.AppendEntriesResponse{})
+		},
+		"a snapshot": func(trans *raft.NetworkTransport) error {
+			state := bytes.NewReader(make([]byte, size))
+			return trans.InstallSnapshot("n2", "n2", &raft.InstallSnapshotRequest{Size: size}, &raft.InstallSnapshotResponse{}, state)
+		},
+		"a pipeline": func(trans *raft.NetworkTransport) error {
+			p, err := trans.AppendEntriesPipeline("n2", "n2")
+			if err != nil {
+				return err
+			}
+			defer p.Close()
+			go func() {
+				for _, q := range []*raft.AppendEntriesRequest{entries, {}, entries} {
+					_, _ = p.AppendEntries(q, &raft.AppendEntriesResponse{})
+				}
+			}()
+			for i := 0; i < 3 && err == nil; i++ {
+				err = (<-p.Consumer()).Error()
+			}
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				follower := newTestNetwork(t)
+				served := raft.NewNetworkTransportWithLogger(follower.newStreams(), 1, rpcTimeout, follower.cfg.Logger)
+				defer served.Close()
+				go func() {
+					for {
+						select {
+						case rpc := <-served.Consumer():
+							if rpc.Reader != nil {
+								_, _ = io.Copy(io.Discard, rpc.Reader)
+							}
+							rpc.Respond(struct{}{}, nil)
+						case <-t.Context().Done():
+							return
+						}
+					}
+				}()
+				cfg := newTestNetwork(t).cfg
+				cfg.Peers = []Peer{{"n2", "n2:1"}}
+				cfg.Indexes = func() (_, _ uint64) { return 0, 0 }
+				cfg.Members = func() []string { return nil }
+				cfg.Dial = func(context.Context, string) (net.Conn, error) {
+					caller, c := net.Pipe()
+					go func() {
+						hello, _ := readHello(c)
+						_ = writeFrame(c, "", &musterv1.PeerWelcome{Name: "n2"})
+						if hello.GetPurpose() == musterv1.PeerHello_PURPOSE_RAFT {
+							follower.accepted <- &conn{Conn: c, network: follower}
+						}
+					}()
+					return bufferedLink(caller, slowestLink), nil
+				}
+				trans := New(cfg).NewTransport()
+				defer trans.Close()
+				defer trans.CloseStreams()
+				require.NoError(t, call(trans.NetworkTransport))
 			})
 		})
 	}

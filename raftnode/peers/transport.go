@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// rpcTimeout limits dialling, and one Raft message with its response. It must exceed the slowest
-	// disk write of a healthy follower.
+	// rpcTimeout limits dialling, and a small Raft message with its response (see stalls.go). It
+	// must exceed the slowest disk write of a healthy follower.
 	rpcTimeout = 3 * time.Second
 	// pooledConnections is how many used connections to each server Raft keeps.
 	pooledConnections = 3
@@ -330,7 +330,11 @@ func (t *Transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 func (t *Transport) recordStored(server string, req *raft.AppendEntriesRequest) {
 	t.acks.recordStored(server, req)
 	end := req.PrevLogEntry + uint64(len(req.Entries))
-	t.network.noteCommitted(server, min(end, req.LeaderCommitIndex))
+	committed := req.LeaderCommitIndex
+	if at := t.committed.Load(); at != nil && at.term == req.Term { // Another follower was quicker.
+		committed = max(committed, at.index)
+	}
+	t.network.noteCommitted(server, min(end, committed))
 }
 
 // AppendEntriesPipeline returns a pipeline that cannot block.

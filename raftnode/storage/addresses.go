@@ -14,7 +14,7 @@ const addressesFile = "addresses.json"
 // readAddresses returns the stored addresses. They are only hints, so a malformed file has none. An
 // unreadable one is an error: it may be intact, and the node would overwrite it.
 func readAddresses(dir string) (byNode map[string]string, err error) {
-	text, err := os.ReadFile(filepath.Join(dir, addressesFile))
+	text, err := readHead(filepath.Join(dir, addressesFile))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("read the addresses of the servers: %w; if that lasts, remove the file, and start with --peers or --join", err)
 	}

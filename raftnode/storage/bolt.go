@@ -79,7 +79,7 @@ func readBolt(file source, from, to uint64, visit func(index uint64, k boltKey) 
 
 // readBoltFile is readBolt for a whole file. One that is missing or empty has no values.
 func readBoltFile(path string, visit func(index uint64, k boltKey) error) (content, error) {
-	file, err := os.Open(path)
+	file, err := openToRead(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return content{}, nil
 	}
@@ -254,7 +254,7 @@ func heldError(path string) error {
 
 // lockFile locks a file as bbolt does, in a mode of flock. A missing file needs none.
 func lockFile(path string, mode int) (unlock func(), err error) {
-	file, err := os.Open(path)
+	file, err := openToRead(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return func() {}, nil
 	}

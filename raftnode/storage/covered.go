@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -109,7 +108,7 @@ func (in *inspection) keptLog() raft.LogStore {
 
 // keepFromBolt is readBoltFile without the pages that have only covered entries.
 func (in *inspection) keepFromBolt() (content, error) {
-	file, err := os.Open(in.boltPath())
+	file, err := openToRead(in.boltPath())
 	if err != nil {
 		return content{}, err
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -55,7 +54,7 @@ func newestSnapshot(dir string) (index uint64, isEarlier bool) {
 	if len(snapshots) == 0 {
 		return 0, false
 	}
-	file, err := os.Open(filepath.Join(dir, snapshotsDir, snapshots[0].ID, stateFile))
+	file, err := openToRead(filepath.Join(dir, snapshotsDir, snapshots[0].ID, stateFile))
 	if err != nil {
 		return 0, false
 	}

@@ -13,6 +13,32 @@ import (
 
 var errGone = errors.New("it was deleted or replaced while the server had it open")
 
+var errSpecial = errors.New("it is a pipe, a socket or a device, and not a file")
+
+// openFile is os.OpenFile for a data directory. Opening a named pipe would wait for ever, and a
+// device may have no end.
+func openFile(path string, flag int, mode os.FileMode) (*os.File, error) {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
+		return nil, &os.PathError{Op: "open", Path: path, Err: errSpecial}
+	}
+	return os.OpenFile(path, flag, mode)
+}
+
+func openToRead(path string) (*os.File, error) { return openFile(path, os.O_RDONLY, 0) }
+
+// maxSmallFile is how much is read of a file that describes others. Damage may give it any size.
+const maxSmallFile = 1 << 20
+
+// readHead is os.ReadFile for up to maxSmallFile bytes.
+func readHead(path string) ([]byte, error) {
+	file, err := openToRead(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.LimitReader(file, maxSmallFile))
+}
+
 // namedFile is an open file that must stay at a path. A deleted file still takes writes and syncs.
 type namedFile struct {
 	*os.File
@@ -21,7 +47,7 @@ type namedFile struct {
 }
 
 func openNamed(path string, flag int, mode os.FileMode) (namedFile, error) {
-	file, err := os.OpenFile(path, flag, mode)
+	file, err := openFile(path, flag, mode)
 	if err != nil {
 		return namedFile{}, err
 	}
@@ -60,7 +86,7 @@ type directFile struct {
 }
 
 func openDirect(path string, pace Pace) (*directFile, error) {
-	file, err := os.Open(path)
+	file, err := openToRead(path)
 	if err != nil {
 		return nil, asDamage(path, err)
 	}
@@ -110,9 +136,8 @@ func readDirect(path string, pace Pace, read func(io.Reader) error) error {
 
 // readSmall returns a file that describes others, as it is on the disk.
 func readSmall(path string) (b []byte, err error) {
-	const limit = 1 << 20
 	err = readDirect(path, unpaced, func(r io.Reader) (err error) {
-		b, err = io.ReadAll(io.LimitReader(r, limit))
+		b, err = io.ReadAll(io.LimitReader(r, maxSmallFile))
 		return err
 	})
 	return b, err
@@ -120,7 +145,7 @@ func readSmall(path string) (b []byte, err error) {
 
 // writeSynced writes a file and waits until its content is on disk.
 func writeSynced(path string, b []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	f, err := openFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}

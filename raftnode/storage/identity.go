@@ -180,8 +180,8 @@ func (id Identity) encode() []byte {
 
 // isSaved reports whether the identity file and its copy are as save would leave them.
 func (id Identity) isSaved(dir string) bool {
-	text, _ := os.ReadFile(filepath.Join(dir, identityFile))
-	copied, _ := os.ReadFile(filepath.Join(dir, identityCopy))
+	text, _ := readHead(filepath.Join(dir, identityFile))
+	copied, _ := readHead(filepath.Join(dir, identityCopy))
 	return bytes.Equal(text, id.encode()) && bytes.Equal(text, copied)
 }
 
@@ -194,6 +194,9 @@ func (id Identity) save(dir string) error {
 	if err := renameSynced(path+".tmp", path); err != nil {
 		return err
 	}
-	_ = os.WriteFile(filepath.Join(dir, identityCopy), id.encode(), 0o600) // The next start tries again.
+	if file, err := openFile(filepath.Join(dir, identityCopy), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600); err == nil {
+		_, _ = file.Write(id.encode()) // The next start tries again.
+		_ = file.Close()
+	}
 	return nil
 }

@@ -34,7 +34,7 @@ type logEnd struct {
 // readLogEnd returns zeros without a valid record.
 func readLogEnd(dir string) (end logEnd, err error) {
 	path := filepath.Join(dir, logEndFile)
-	b, err := os.ReadFile(path)
+	b, err := readHead(path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return end, asDamage(path, err)
 	}

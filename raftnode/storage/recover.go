@@ -120,8 +120,8 @@ func withCopyOfWAL(dir string, use func(raft.LogStore) error) (err error) {
 		return fmt.Errorf("copy the log: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
-	if err := os.CopyFS(scratch, os.DirFS(filepath.Join(dir, walDir))); err != nil {
-		return fmt.Errorf("copy the log: %w; set TMPDIR to use another disk", err)
+	if err := os.CopyFS(scratch, walToCopy(filepath.Join(dir, walDir))); err != nil {
+		return fmt.Errorf("copy the log in %s: %w; if the disk of the copy is full, set TMPDIR to use another", dir, err)
 	}
 	segments, err := openWAL(scratch)
 	if err != nil {
@@ -242,7 +242,7 @@ func restoreNewest(dir string, state Replayer, first, last uint64) (raft.Snapsho
 		if i > 0 && (first > s.Index+1 || last < snapshots[0].Index) {
 			break
 		}
-		file, err := os.Open(filepath.Join(dir, snapshotsDir, s.ID, stateFile))
+		file, err := openToRead(filepath.Join(dir, snapshotsDir, s.ID, stateFile))
 		if err == nil {
 			err = errors.Join(state.Restore(&snapshotReader{file, s}), file.Close())
 		}

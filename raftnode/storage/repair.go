@@ -174,7 +174,7 @@ func (s *Store) BeginRepair() error {
 		return err
 	}
 	for _, name := range []string{identityFile, identityCopy} {
-		text, _ := os.ReadFile(filepath.Join(s.standIn.dir, name)) // as far as it can be read
+		text, _ := readHead(filepath.Join(s.standIn.dir, name)) // as far as it can be read
 		if err := writeSynced(filepath.Join(aside, name), text); err != nil {
 			return errors.Join(err, os.RemoveAll(aside))
 		}

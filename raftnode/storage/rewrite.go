@@ -73,6 +73,38 @@ func (c *Scrubber) Rewrite() error {
 func (f *fileLog) rewrite(from uint64) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
+	err := f.replaceFiles(from)
+	if err == nil {
+		f.findings.clear()
+	}
+	return err
+}
+
+// Shrink returns the space of compacted entries to the disk, since bbolt never shortens its file.
+// It also removes the older snapshot, which the log no longer follows. Writes wait while the rest
+// of the log is copied, so call it after a compaction that has left few entries.
+func (c *Scrubber) Shrink() error {
+	if newest, ok := c.s.snapshots.newest(); ok {
+		if err := checkSnapshot(c.s.dir, newest, unpaced); err != nil {
+			return err
+		}
+		c.s.snapshots.drop(func(m raft.SnapshotMeta) bool { return m.Index < newest.Index })
+	}
+	f := c.s.files
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	if f.wal != nil { // It has deleted its segments.
+		return nil
+	}
+	// New files would hide that the directory is gone: see CheckDir.
+	if err := cmp.Or(c.CheckDir(), f.checkNames()); err != nil {
+		return err
+	}
+	return f.replaceFiles(f.first)
+}
+
+// replaceFiles is called with writing held.
+func (f *fileLog) replaceFiles(from uint64) error {
 	if f.isClosed {
 		return errClosed
 	}
@@ -91,7 +123,6 @@ func (f *fileLog) rewrite(from uint64) error {
 		return err
 	}
 	f.isUnsettled = false
-	f.findings.clear()
 	return nil
 }
 

@@ -5,9 +5,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash"
 	"hash/crc32"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,6 +28,28 @@ const (
 
 const segmentSuffix = ".wal"
 
+// maxWALFile is far more than a full segment of 64 MiB with the largest write.
+const maxWALFile = 1 << 30
+
+// openInWAL opens a file that is going to be read whole, or copied.
+func openInWAL(path string) (*os.File, error) {
+	if info, err := os.Stat(path); err == nil && info.Size() > maxWALFile {
+		return nil, fmt.Errorf("%s has %d bytes, which is more than a server writes to one file of its log", path, info.Size())
+	}
+	return openToRead(path)
+}
+
+// walToCopy is a directory whose files are opened with openInWAL.
+type walToCopy string
+
+func (dir walToCopy) Open(name string) (fs.File, error) {
+	file, err := openInWAL(filepath.Join(string(dir), name))
+	if err != nil {
+		return nil, err
+	}
+	return file, nil
+}
+
 // readSegment returns a segment without the blocks of zeros at its end, which are most of a new
 // one. read is the number of bytes that it could read.
 func readSegment(path string) (b []byte, read int, err error) {
@@ -36,7 +60,7 @@ func readSegment(path string) (b []byte, read int, err error) {
 // readSegmentAround is readSegment with zeros for some blocks that cannot be read. skippedTo is
 // where the last of them ends.
 func readSegmentAround(path string, badBlocks int) (b []byte, read, skippedTo int, err error) {
-	f, err := os.Open(path)
+	f, err := openInWAL(path)
 	if err != nil {
 		return nil, 0, 0, err
 	}

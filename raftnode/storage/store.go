@@ -269,15 +269,22 @@ func (s *Store) CompactedIndex() uint64 {
 func (s *Store) SnapshotBytes() int64 { return s.snapshots.bytes.Load() }
 
 // LogBytes returns the size of the files that contain the log, term and vote; 0 in memory.
-func (s *Store) LogBytes() int64 {
+func (s *Store) LogBytes() int64 { return s.sumLogFiles(os.FileInfo.Size) }
+
+// LogSpace returns how much of the disk those files take. They may have holes.
+func (s *Store) LogSpace() int64 {
+	const blockBytes = 512
+	return s.sumLogFiles(func(info os.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * blockBytes })
+}
+
+func (s *Store) sumLogFiles(size func(os.FileInfo) int64) (bytes int64) {
 	if s.dir == "" {
 		return 0
 	}
-	var bytes int64
 	files, _ := filepath.Glob(filepath.Join(s.dir, walDir, "*")) // fails only for a malformed pattern
 	for _, file := range append(files, filepath.Join(s.dir, boltFile)) {
 		if info, err := os.Stat(file); err == nil {
-			bytes += info.Size()
+			bytes += size(info)
 		}
 	}
 	return bytes

@@ -27,6 +27,7 @@ const (
 	hasSurvivor
 	isLate
 	isLost
+	isDown // its agent was stopped
 	isSetAside
 	isCordoned
 	isDrainedTooSoon // it has backfill, and the world would not end in time
@@ -76,6 +77,8 @@ func (p *pass) hindranceOn(w *world, n *node) hindrance {
 		return isDraining
 	case state != musterv1.Scheduling_STATE_UNSPECIFIED && !n.Record.Scheduling.Backfill:
 		return isCordoned
+	case n.HasLeft:
+		return isDown
 	case n.Record.Unwell != "":
 		return isSetAside
 	case !n.Open && n.BackfillEndNs == 0:
@@ -98,6 +101,7 @@ var hindranceWords = [...]string{
 	hasSurvivor:         "still has a process of its last attempt",
 	isLate:              "has just started, and is not ready for it",
 	isLost:              "is lost",
+	isDown:              "is down",
 	isSetAside:          "is set aside",
 	isCordoned:          "is cordoned",
 	isDrainedTooSoon:    "is drained before the job would end",

@@ -64,6 +64,7 @@ func Replan(pool *Pool, nowNs int64, earlier *Result) *Result {
 		}
 	}
 	p.cut = p.cut || p.preemptions > 0 // the next pass sees the claims
+	p.endWaitsForRoomLast()
 	p.planMoves()
 	p.planGrowths()
 

@@ -368,7 +368,7 @@ func (p *pass) whyIdleHostsFail(w *world, v *verdict) string {
 	}
 	outOfService := p.outOfService(w)
 	switch ranks := *v.idleRanks; {
-	case len(v.choice.all) == 0:
+	case len(v.choice.all) == 0 && (outOfService == "" || !p.fitsInAllHosts(w)):
 		return "no host in service meets its requirements; see `muster explain " + w.Record.World + "`"
 	case len(w.lacking) > 0:
 		hosts := strings.Join(w.lacking, " and ")

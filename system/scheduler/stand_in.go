@@ -17,6 +17,9 @@ import (
 // (replacement.go). At that turn the pass counts its room as taken, without a command. A Result
 // does not list it. move.go uses the same stand-ins for worlds that have yet to stop.
 //
+// A world with a restart policy keeps a lost host for as long as its stand-in gets no room, since
+// the host may return. The pass ends that wait.
+//
 // Test: TestReplacement_IsKeptWhileRanksEnd. Script in fsm/testdata: jobs_replacement.txt.
 
 // standIn is what distinguishes a stand-in from a waiting world.
@@ -24,10 +27,15 @@ type standIn struct {
 	// gone has the running worlds whose room returns first, with only the places that they give up.
 	gone  []*world
 	isJob bool
+	// awaitsRoom means that the world only stops once the stand-in gets room.
+	awaitsRoom bool
 }
 
 // longestStandIn is how long room is kept after the loss. A long grace must not let that room idle.
 const longestStandIn = 5 * time.Minute
+
+// awaitsRoom reports whether w keeps a lost host until the pass finds room for its next attempt.
+func (w *world) awaitsRoom() bool { return w.Record.Stop == 0 && w.Record.AwaitsRoom }
 
 // ifLeaving returns w if it has hosts, and wants to move, or stops for a loss of room or for its
 // job; else nil. w may be nil.
@@ -37,7 +45,7 @@ func (w *world) ifLeaving() *world {
 	}
 	rec := w.Record
 	stopsForLoss := rec.Stop != 0 && fsm.LosesRoom(rec.FirstCause) && !w.stopsForRequeue()
-	if stopsForLoss || rec.Dismissed || w.wantsToMove() {
+	if stopsForLoss || rec.Dismissed || w.wantsToMove() || w.awaitsRoom() {
 		return w
 	}
 	return nil
@@ -52,7 +60,7 @@ func (w *world) leavesAs(o *world) bool {
 	}
 	a, b := w.Record, o.Record
 	return a.Stop == b.Stop && a.Dismissed == b.Dismissed && a.Move.GetRoom() == b.Move.GetRoom() &&
-		fsm.MayAskForHosts(a) == fsm.MayAskForHosts(b)
+		a.AwaitsRoom == b.AwaitsRoom && fsm.MayAskForHosts(a) == fsm.MayAskForHosts(b)
 }
 
 // leavesWithJob reports whether only a restart of its job can start the leaving world w again.
@@ -81,10 +89,11 @@ func (p *pass) addStandIns() {
 		rec := w.Record
 		sinceNs := cmp.Or(rec.FirstCause.GetAtNs(), rec.Condition.GetSinceNs())
 		isRecent := p.nowNs-sinceNs < int64(longestStandIn)
-		if rec.Stop == 0 || !isRecent || hasStandIn[w.jobOf()] || len(added) == maxPlaced {
+		if (rec.Stop == 0 && !w.awaitsRoom()) || !isRecent || hasStandIn[w.jobOf()] || len(added) == maxPlaced {
 			continue
 		}
 		if next := p.standInFor(w); next != nil {
+			next.standIn.awaitsRoom = w.awaitsRoom()
 			hasStandIn[w.jobOf()] = next.standIn.isJob
 			added = append(added, next)
 		}
@@ -206,6 +215,9 @@ func (p *pass) keepForStandIn(w *world) *reason {
 	if l != nil {
 		p.takeForStandIn(w, l)
 	}
+	if w.standIn.awaitsRoom && (l != nil || p.hasCandidatesFor(w)) {
+		p.endWaitForRoom(w)
+	}
 	if !w.standIn.isJob {
 		return started
 	}
@@ -221,6 +233,37 @@ func (p *pass) keepForStandIn(w *world) *reason {
 		}
 	}
 	return started
+}
+
+// hasCandidatesFor reports whether a stand-in could preempt any world. Only a world in the queue
+// finds out whether that would be enough.
+func (p *pass) hasCandidatesFor(w *world) bool {
+	if w.onlyReserved {
+		return false
+	}
+	if p.candidates == nil {
+		p.candidates = p.findCandidates()
+	}
+	e := p.eligibleFor(p.newVictimSearch(w, p.teamOf(w.team), false).preemptor)
+	return slices.ContainsFunc(e.worlds, func(v *world) bool { return v.generation != w.generation })
+}
+
+// endWaitForRoom lets a world that awaitsRoom restart.
+func (p *pass) endWaitForRoom(w *world) {
+	m := &musterv1.Grow{Generation: w.generation, Attempt: w.Record.Attempt, HasRoomToMove: new(true)}
+	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Grow{Grow: m}})
+}
+
+// endWaitsForRoomLast moves the commands of endWaitForRoom behind all others. Such a world may also
+// lack a host, and the state would refuse the decision about that once the attempt has ended.
+func (p *pass) endWaitsForRoomLast() {
+	rank := func(c *musterv1.Command) int {
+		if c.GetGrow().GetHasRoomToMove() {
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(p.commands, func(a, b *musterv1.Command) int { return rank(a) - rank(b) })
 }
 
 // layoutOfStandIn returns the layout that a stand-in would get in the room that is not reserved. It

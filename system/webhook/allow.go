@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,9 +23,17 @@ const lookupTimeout = 500 * time.Millisecond
 
 // Allowed is the setting notify-allow: the addresses that posts may go to. Nil allows all.
 type Allowed struct {
-	names    []string // in lower case; a leading dot stands for all names below
-	networks []netip.Prefix
+	names        []string // in lower case; a leading dot stands for all names below
+	networks     []netip.Prefix
+	allowsRemote bool // every address is allowed that is not local
 }
+
+// ForNonAdmin returns the limit for a receiver that no administrator has chosen. Without a list,
+// that excludes the leader's own services, and the metadata service of its cloud.
+func (a *Allowed) ForNonAdmin() *Allowed { return cmp.Or(a, &Allowed{allowsRemote: true}) }
+
+// isLocal reports whether ip is on this machine or its link, as a metadata service is.
+func isLocal(ip netip.Addr) bool { return ip.IsLoopback() || ip.IsLinkLocalUnicast() }
 
 // hostName matches a name in ASCII. Its last label begins with a letter, unlike that of a mistyped
 // address.
@@ -79,10 +88,14 @@ func (a *Allowed) hasName(host string) bool {
 // hasAddress is false for the unspecified address, which leads to this machine.
 func (a *Allowed) hasAddress(ip netip.Addr) bool {
 	ip = ip.Unmap().WithZone("")
-	return !ip.IsUnspecified() && slices.ContainsFunc(a.networks, func(n netip.Prefix) bool { return n.Contains(ip) })
+	isListed := slices.ContainsFunc(a.networks, func(n netip.Prefix) bool { return n.Contains(ip) })
+	return !ip.IsUnspecified() && (isListed || (a.allowsRemote && !isLocal(ip)))
 }
 
-func notAllowed(host string) error {
+func (a *Allowed) notAllowed(host string) error {
+	if a.allowsRemote {
+		return fmt.Errorf("%.80q is a loopback or link-local address, which needs an entry in the setting notify-allow", host)
+	}
 	return fmt.Errorf("the setting notify-allow does not allow posts to %.80q", host)
 }
 
@@ -93,10 +106,12 @@ func (a *Allowed) judge(host string) (open bool, err error) {
 	switch isName := err != nil; {
 	case a == nil || a.hasName(host) || !isName && a.hasAddress(ip):
 		return false, nil
+	case isName && a.allowsRemote && !strings.HasSuffix("."+canonical(host), ".localhost"):
+		return true, nil
 	case isName && len(a.networks) > 0:
 		return true, nil
 	}
-	return false, notAllowed(host)
+	return false, a.notAllowed(host)
 }
 
 // Check returns an error if it is known that no post may go to a URL. It accepts a name that does
@@ -106,13 +121,13 @@ func (a *Allowed) Check(ctx context.Context, receiver string) error {
 	if err != nil {
 		return withoutURL(err)
 	}
-	if open, err := a.judge(to.Hostname()); !open {
+	if open, err := a.judge(to.Hostname()); !open || a.allowsRemote { // few names are local, so none is looked up
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	if ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", to.Hostname()); err == nil && !slices.ContainsFunc(ips, a.hasAddress) {
-		return notAllowed(to.Hostname())
+		return a.notAllowed(to.Hostname())
 	}
 	return nil
 }
@@ -159,7 +174,12 @@ func NewTransport() http.RoundTripper {
 
 // RoundTrip implements http.RoundTripper.
 func (t guardedTransport) RoundTrip(q *http.Request) (*http.Response, error) {
-	if q.Context().Value(guardKey{}) != nil {
+	a, isGuarded := q.Context().Value(guardKey{}).(*Allowed)
+	if isGuarded && a.allowsRemote { // many sites reach Slack only through a proxy, which has its own rules
+		proxy, _ := t.Proxy(q)
+		isGuarded = proxy == nil
+	}
+	if isGuarded {
 		return t.guarded.RoundTrip(q)
 	}
 	return t.Transport.RoundTrip(q)

@@ -45,6 +45,21 @@ func TestAllowed_Judge(t *testing.T) {
 	}
 }
 
+// This test too only compares addresses.
+func TestAllowed_ForNonAdmin(t *testing.T) {
+	var unlimited *Allowed
+	for host, isAllowed := range map[string]bool{
+		"10.0.0.1": true, "2001:db8::1": true, "127.0.0.9": false, "::1": false, "::ffff:127.0.0.1": false,
+		"a.test": true, "LocalHost.": false, "0.0.0.0": false, "169.254.1.1": false, "fe80::1%eth0": false,
+	} {
+		_, err := unlimited.ForNonAdmin().judge(host)
+		require.Equal(t, isAllowed, err == nil, host)
+	}
+	listed, err := ParseAllowed("127.0.0.1")
+	require.NoError(t, err)
+	require.Same(t, listed, listed.ForNonAdmin())
+}
+
 func TestParseAllowed_Refuses(t *testing.T) {
 	for _, list := range []string{
 		"https://a.test", "a.test:443", "a.test/x", "127.0.0", "127.0.0.*", "127.0.0.1/33", "*", "*a.test", "a.test,any",
@@ -80,6 +95,10 @@ func TestPost_ChecksTheDialledAddress(t *testing.T) {
 		return p.post(t.Context(), &fsm.Notice{URL: url, Allow: list, Events: []*musterv1.Event{{}}}, false)
 	}
 	byName := strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
+	for _, url := range []string{server.URL, byName} {
+		notice := &fsm.Notice{URL: url, FromNonAdmin: true, Events: []*musterv1.Event{{}}}
+		require.ErrorContains(t, p.post(t.Context(), notice, false), "notify-allow")
+	}
 	for _, c := range []struct {
 		url, list string
 		allowed   bool

@@ -49,6 +49,9 @@ func (p Poster) post(ctx context.Context, next *fsm.Notice, shortened bool) erro
 	if err != nil {
 		return err
 	}
+	if next.FromNonAdmin {
+		allowed = allowed.ForNonAdmin()
+	}
 	if ctx, err = allowed.guard(ctx, to.Hostname()); err != nil {
 		return err
 	}

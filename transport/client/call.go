@@ -216,6 +216,9 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 		return a.error(nil)
 	}
 	a.unknown = a.unknown || unknown
+	if refusal.GetDetail().GetCode() == musterv1.Detail_CODE_NEVER_KNOWN {
+		a.client.leader.setSuspect(a.address, true) // the other servers may still have the data
+	}
 	return a.awaitRetry(ctx, reason, newLeader)
 }
 

@@ -128,9 +128,10 @@ func (c *Cluster) ReleaseAlarm(ctx context.Context, req *musterv1.ReleaseAlarmRe
 	return write(ctx, c, "release alarm", &req.Meta, rpc(newCluster, clusterService.ReleaseAlarm, req))
 }
 
-// ScheduleHost cordons, drains or opens a host. It does not wait for the worlds that a drain stops:
-// see WaitStop. With ByNs, it plans the drain for later. The token of a host may drain that host.
-// With Hosts, it changes either all of those hosts or none.
+// ScheduleHost cordons, drains, opens or removes a host. A drain moves the worlds that have asked
+// for restarts. It lets the others run to their end, unless StopAll is set, or ByNs plans to stop
+// them later. The call does not wait for any of them: see WaitStop and Hosts. The token of a host
+// may drain that host. With Hosts, the call changes either all of those hosts or none.
 func (c *Cluster) ScheduleHost(ctx context.Context, req *musterv1.ScheduleHostRequest) (*musterv1.ScheduleHostResponse, error) {
 	req = proto.CloneOf(req)
 	return write(ctx, c, "schedule host", &req.Meta, rpc(newSystem, systemService.ScheduleHost, req))

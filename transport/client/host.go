@@ -80,6 +80,8 @@ type hosting struct {
 	released     map[uint64]bool               // the runs with an image that may start, by spawn order
 	prefetches   map[prefetchKey]*prefetch
 	absence      absence
+
+	endedExtension uint64 // see HelloMember.ended_extension
 }
 
 func newHosting(m *Member, handler HostHandler) *hosting {
@@ -442,6 +444,10 @@ func (h *hosting) signal(o *musterv1.RankSignal) (orders []uint64) {
 
 // verdict handles the cluster's decision that a run must end.
 func (h *hosting) verdict(v *musterv1.Verdict) {
+	if v.GetReplaced() {
+		h.killReplaced(func(r *Rank) bool { return r.Number == v.GetHeldOrder() })
+		return
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	reason := "the cluster has recorded this run as ended"
@@ -459,6 +465,7 @@ func (h *hosting) verdict(v *musterv1.Verdict) {
 // endUnordered ends a run that no order stops, within the time that its world gives. One that is
 // being stopped keeps its time. h.mu must be held.
 func (h *hosting) endUnordered(r *Rank, reason string) {
+	r.dismissed = true
 	switch {
 	case r.exit != nil || r.stopping:
 	case !r.spawned:

@@ -35,6 +35,9 @@ type Rank struct {
 	spawned  bool      // the handler was called to start it
 	stopping bool      // the handler was called to stop it
 	saveNews bool      // its progress has news of a save that must not wait for the regular report
+	// dismissed: a verdict has ended the run. replaced: that verdict has killed it.
+	dismissed, replaced bool
+	paused              time.Duration // see Resumed
 	// unconfirmed: the run waits, and the cluster may have given it away since it was accepted.
 	unconfirmed bool
 	startBy     time.Time // the end of the lease under which it is spawned, by Client.now
@@ -104,6 +107,8 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 		}
 	}
 	switch {
+	case r.replaced:
+		h.poke()
 	case r.stopping:
 		h.pokeAfterStops(r)
 	case exit.GetCode() == 0 && exit.GetSignal() == 0 && exit.GetFailure() == "":
@@ -225,6 +230,9 @@ func (h *hosting) acknowledge(number uint64) {
 	h.mu.Lock()
 	r := h.runs[number]
 	delete(h.runs, number)
+	if r != nil && r.replaced {
+		h.reportIfNoneIsReplaced()
+	}
 	close(h.told)
 	h.told = make(chan struct{})
 	h.mu.Unlock()

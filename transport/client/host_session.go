@@ -75,10 +75,12 @@ func (s *session) sendRanks() {
 	}
 	runs, _, _ := h.held()
 	for _, r := range runs {
-		if sent := s.runs[r.GetOrder()]; r.GetStarted() && (!sent.GetStarted() || sent.LogFileError != r.LogFileError) {
-			s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Started{
-				Started: &musterv1.Started{Proc: r.GetProc(), Order: r.GetOrder(), Capped: r.GetCapped(), LogFileError: r.LogFileError},
-			}}, nil)
+		sent, paused := s.runs[r.GetOrder()], h.takePause(r.GetOrder())
+		hasNews := !sent.GetStarted() || sent.LogFileError != r.LogFileError || paused > 0
+		if r.GetStarted() && hasNews {
+			s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Started{Started: &musterv1.Started{
+				Proc: r.GetProc(), Order: r.GetOrder(), Capped: r.GetCapped(), LogFileError: r.LogFileError, PausedNs: int64(paused),
+			}}}, nil)
 		}
 	}
 	s.sendAnnounced(runs)

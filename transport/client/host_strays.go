@@ -8,6 +8,9 @@ import (
 
 // vacated ends what still runs in a place that this host no longer has.
 func (h *hosting) vacated(v *musterv1.Verdict) {
+	if v.GetReplaced() {
+		h.killReplaced(func(r *Rank) bool { return r.isIn(v.GetVacated()) })
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endVacated(v)
@@ -22,14 +25,17 @@ func (h *hosting) vacated(v *musterv1.Verdict) {
 
 // endVacated is called with h.mu held.
 func (h *hosting) endVacated(v *musterv1.Verdict) {
-	place := v.GetVacated()
 	for _, r := range h.sorted() {
-		rank := r.Order.GetProc().GetRank()
-		isThere := rank >= place.GetFirstRank() && rank-place.GetFirstRank() < place.GetRanks()
-		if isThere && r.Order.GetGeneration() == place.GetGeneration() && r.Number <= place.GetNumber() {
+		if r.isIn(v.GetVacated()) {
 			h.endWithin(r, time.Duration(v.GetWithinNs()), "its job has left this host")
 		}
 	}
+}
+
+func (r *Rank) isIn(place *musterv1.Verdict_Vacated) bool {
+	rank := r.Order.GetProc().GetRank()
+	isThere := rank >= place.GetFirstRank() && rank-place.GetFirstRank() < place.GetRanks()
+	return isThere && r.Order.GetGeneration() == place.GetGeneration() && r.Number <= place.GetNumber()
 }
 
 // endWithin is endUnordered with a bound on the grace; 0 means none. A reserved host has no bound,

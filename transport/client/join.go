@@ -205,6 +205,9 @@ func (c *Client) Join(ctx context.Context, cfg MemberConfig) (*Member, error) {
 	}
 	req := cfg.request()
 	req.Resumes = cfg.Resumed != nil
+	if len(cfg.Resumed) > 0 {
+		req.Epoch = cfg.Resumed[0].GetId()
+	}
 	if cfg.FormerGPUs > len(cfg.Offer.GetDevices()) {
 		req.FormerGpus = uint32(cfg.FormerGPUs)
 	}

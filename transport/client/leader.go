@@ -50,6 +50,13 @@ func (l *leader) observe(hint *musterv1.LeaderHint) bool {
 	return true
 }
 
+// forget drops the newest leader, so that one of an earlier epoch can take its place.
+func (l *leader) forget() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.hint, l.suspect = nil, false
+}
+
 // newest returns the newest leader, suspect or not. It is nil before any is known.
 func (l *leader) newest() *musterv1.LeaderHint {
 	l.mu.Lock()

@@ -404,7 +404,7 @@ func (m *Member) rejoinRequest() *musterv1.JoinRequest {
 	req := m.cfg.request()
 	req.Resumes, req.Address = m.host != nil, m.presentAddress()
 	if m.host != nil {
-		req.Host = m.presentOffer()
+		req.Host, req.Epoch = m.presentOffer(), m.host.oldestOrder()
 	}
 	if now := m.membership(); now.GetGeneration() != 0 {
 		req.Generation, req.Epoch = now.GetGeneration(), now.GetEpoch()

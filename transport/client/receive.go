@@ -42,6 +42,8 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 		s.member.client.standBy(body.Servers.GetAddresses())
 	case *musterv1.SessionResponse_Settings:
 		s.member.adoptSettings(body.Settings)
+		s.settings = body.Settings
+		s.repeatGrant()
 	case *musterv1.SessionResponse_Signal:
 		s.signal(body.Signal)
 	case *musterv1.SessionResponse_Notices:
@@ -73,6 +75,10 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	leader := &musterv1.LeaderHint{
 		Node: welcome.GetNode(), Address: s.address, Epoch: welcome.GetEpoch(), RaftTerm: welcome.GetRaftTerm(),
 	}
+	if m.returnsTo(welcome) {
+		c.leader.forget()
+		c.number.Store(welcome.GetNumber())
+	}
 	if compareLeaders(leader, c.leader.newest()) < 0 {
 		return errLost
 	}
@@ -86,6 +92,10 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	c.identity.renewPass(welcome.GetPass())
 	c.standBy(welcome.GetServers())
 	m.adoptSettings(welcome.GetSettings())
+	s.settings = welcome.GetSettings()
+	if welcome.GetConfirmsRuns() {
+		s.grant(s.helloSent)
+	}
 	// A member that has expired gets a welcome, too. The verdict follows it.
 	inDoubt := !m.hasLease()
 	if s.epoch == leader.GetEpoch() {
@@ -102,7 +112,8 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	s.resendInterests()
 	m.posts.resend()
 	s.sendNews()
-	if inDoubt || m.host != nil && m.host.hasUnconfirmed() {
+	awaitsGrant := len(s.settings.GetVoters()) > 0 && !welcome.GetConfirmsRuns()
+	if inDoubt || awaitsGrant || (m.host != nil && m.host.hasUnconfirmed()) {
 		s.report() // its acknowledgement follows the verdicts on the hello
 	}
 	return nil
@@ -113,6 +124,7 @@ func (s *session) acknowledge(seq uint64) {
 	m := s.member
 	for len(s.unacked) > 0 && s.unacked[0].seq <= seq {
 		m.extendLease(s.unacked[0].sent)
+		s.grant(s.unacked[0].sent)
 		m.mu.Lock()
 		m.actors.acknowledge(s.unacked[0].changes)
 		if len(m.actors.pending) > 0 {

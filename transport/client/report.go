@@ -191,7 +191,10 @@ func (s *session) confirm() {
 	}
 	confirm := &musterv1.Confirm{Proc: m.Proc(), HighestOrder: highest, MasterPorts: ports, Fetched: fetched, Prefetched: prefetched}
 	s.confirmed = highest
-	s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Confirm{Confirm: confirm}}, nil)
+	s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Confirm{Confirm: confirm}}, func() {
+		s.committedOrder = max(s.committedOrder, highest)
+		s.repeatGrant()
+	})
 }
 
 // sendStopResults sends the results of stop orders. The last one ends the member when it is

@@ -46,6 +46,10 @@ type session struct {
 	helloSent time.Time // by Client.now
 	epoch     uint64    // of the hello
 	round     uint64    // of the host, at the hello
+	// These make a Grant, see host_pause.go. grantedFrom is zero before the first.
+	grantedFrom    time.Time
+	committedOrder uint64
+	settings       *musterv1.MemberSettings
 	// leader is nil before the welcome. Until then the session obeys nothing and reports nothing.
 	leader  *musterv1.LeaderHint
 	seq     uint64
@@ -269,7 +273,7 @@ func (s *session) hello() {
 		hello.Ranks, self.Held, self.Worlds = m.host.held()
 		self.Features, self.Address = m.presentOffer().GetFeatures(), m.presentAddress()
 		self.MilliCpus, self.MemoryBytes = m.cfg.Offer.GetMilliCpus(), m.cfg.Offer.GetMemoryBytes()
-		self.Survivors = m.host.listSurvivors()
+		self.Survivors, self.EndedExtension = m.host.listSurvivors(), m.host.lastEndedExtension()
 		if why := m.Unwell(); why != nil {
 			self.Unwell = shortCause(why)
 		}
@@ -277,7 +281,7 @@ func (s *session) hello() {
 		m.host.deferAnnounced(hello.Ranks)
 		s.setRuns(hello.Ranks)
 	}
-	s.confirmed = self.GetHighestOrder()
+	s.confirmed, s.committedOrder = self.GetHighestOrder(), self.GetHighestOrder()
 	s.helloSent = m.client.now()
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Hello{Hello: hello}})
 }

@@ -185,7 +185,7 @@ func hostSpec(h *musterv1.HostSpec) error {
 	return nil
 }
 
-// scheduleHost checks the request to cordon, drain or open a host.
+// scheduleHost checks the request to cordon, drain, open or remove a host.
 func scheduleHost(q *musterv1.ScheduleHostRequest) error {
 	if _, known := musterv1.Scheduling_State_name[int32(q.GetState())]; !known {
 		return Invalid("state", "%d: no such state", q.GetState())
@@ -195,6 +195,9 @@ func scheduleHost(q *musterv1.ScheduleHostRequest) error {
 	}
 	if by := time.Duration(q.GetByNs()); by < 0 || by > maxProcTimeout || by != 0 && q.GetState() != musterv1.Scheduling_STATE_DRAINING {
 		return Invalid("by_ns", "%v: must be 0 to a year, and is only for a drain", by)
+	}
+	if q.GetStopAll() && q.GetState() != musterv1.Scheduling_STATE_DRAINING {
+		return Invalid("stop_all", "is only for a drain: set state to STATE_DRAINING")
 	}
 	if q.GetHost() == "" && len(q.GetHosts()) == 0 {
 		return Invalid("host", "is empty: name a host of the pool")

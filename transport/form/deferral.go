@@ -13,6 +13,12 @@ func deferRequest(q *musterv1.DeferRequest) error {
 	if q.GetChange() == nil {
 		return Invalid("change", "is missing: set hold, release, begin_unix_ms or drop_dependencies")
 	}
+	if q.GetReleaseRestored() != nil {
+		if q.GetName() != "" || q.GetGeneration() != 0 || len(q.GetTasks()) > 0 {
+			return Invalid("release_restored", "applies to all jobs: omit name, generation and tasks")
+		}
+		return write(q, q.GetMeta())
+	}
 	return cmp.Or(write(q, q.GetMeta()), world("name", q.GetName()), hold("hold", q.GetHold()))
 }
 

@@ -24,7 +24,11 @@ func hostUsage(u *musterv1.HostUsage) error {
 		}
 		runs += n
 	}
-	return cmp.Or(atMost("report.usage.worlds.orders", runs, maxSlots), maxBytes("report.usage.no_limits", len(u.GetNoLimits()), maxText))
+	return cmp.Or(
+		atMost("report.usage.worlds.orders", runs, maxSlots),
+		maxBytes("report.usage.no_limits", len(u.GetNoLimits()), maxText),
+		maxBytes("report.usage.no_fence", len(u.GetNoFence()), maxText),
+	)
 }
 
 func gpuUsage(all []*musterv1.GPUUsage, runs int) error {

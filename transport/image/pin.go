@@ -52,7 +52,9 @@ func Pin(ctx context.Context, name string) (pinned Pinned, err error) {
 
 // Apply sets the image of a program and its credentials. The program keeps its mounts.
 func (p Pinned) Apply(exec *musterv1.Exec) {
-	exec.Image = &musterv1.Image{Name: p.Image.GetName(), Digest: p.Image.GetDigest(), Mounts: exec.Image.GetMounts()}
+	exec.Image = &musterv1.Image{
+		Name: p.Image.GetName(), Digest: p.Image.GetDigest(), Mounts: exec.Image.GetMounts(), Writable: exec.Image.GetWritable(),
+	}
 	exec.Secrets = slices.DeleteFunc(exec.Secrets, func(v *musterv1.SecretVariable) bool {
 		return v.Name == environ.ImageCredentials
 	})

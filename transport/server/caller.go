@@ -76,6 +76,15 @@ func (c *conn) refuse(caller *musterv1.Caller, refusal *musterv1.Refusal) error 
 		c.s.cfg.Limited(LimitWrong)
 		time.AfterFunc(closeDelay, func() { _ = c.Close() })
 	}
+	return c.s.credentialError(refusal)
+}
+
+// credentialError returns the error for a credential that this node does not accept. A server that
+// has lost its data knows no host, yet hosts must learn from it that their cluster has no leader.
+func (s *Server) credentialError(refusal *musterv1.Refusal) error {
+	refusal = proto.CloneOf(refusal)
+	refusal.IsLeaderless = s.cfg.Node.IsLeaderless()
+	s.local(func(st *fsm.State) { refusal.OriginalClusterId = st.OriginalClusterID() })
 	return rpcstatus.Error(refusal)
 }
 

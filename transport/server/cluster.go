@@ -25,7 +25,10 @@ type clusterService struct {
 }
 
 func (v *clusterService) FindLeader(context.Context, *musterv1.FindLeaderRequest) (*musterv1.FindLeaderResponse, error) {
-	return &musterv1.FindLeaderResponse{Leader: v.s.cfg.Node.Leader(), MachineVersion: v.s.rules()}, nil
+	node := v.s.cfg.Node
+	answer := &musterv1.FindLeaderResponse{Leader: node.Leader(), MachineVersion: v.s.rules(), IsLeaderless: node.IsLeaderless()}
+	v.s.local(func(st *fsm.State) { answer.OriginalClusterId = st.OriginalClusterID() })
+	return answer, nil
 }
 
 // Status omits what the caller may not see: the alarms of nodes can name any world or caller, and
@@ -57,6 +60,7 @@ func (v *clusterService) status(
 	ctx context.Context, q *musterv1.StatusRequest, withAlarms bool,
 ) *musterv1.StatusResponse {
 	node := v.s.cfg.Node
+	due := node.DueIndex() // before the reports, which may take seconds
 	self, state, alarms := node.Status()
 	alarms = append(alarms, v.s.throttledAlarms()...)
 	if !withAlarms {
@@ -95,6 +99,7 @@ func (v *clusterService) status(
 		resp.Alarms = append(resp.Alarms, NewAlarms("no-leader", "",
 			"no leader: writes and expiries are suspended until a majority of nodes is connected; processes keep running")...)
 	}
+	markLateNodes(resp, due, withAlarms)
 	describeMembers(resp)
 	resp.Alarms = distinct(v.s.alarms.Date(resp.Alarms))
 	return resp

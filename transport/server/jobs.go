@@ -21,9 +21,8 @@ type jobService struct {
 }
 
 func (v *jobService) SubmitJob(ctx context.Context, q *musterv1.SubmitJobRequest) (*musterv1.SubmitJobResponse, error) {
-	allowed := v.s.allowedReceivers(q.GetMeta())
 	for i, role := range q.GetSpec().GetRoles() {
-		if err := v.s.checkReceiver(ctx, fmt.Sprintf("spec.roles[%d].world.notify", i), role.GetWorld().GetNotify(), allowed); err != nil {
+		if err := v.s.checkJobReceiver(ctx, q.GetMeta(), fmt.Sprintf("spec.roles[%d].world.notify", i), role.GetWorld().GetNotify()); err != nil {
 			return nil, err
 		}
 		if err := v.s.checkMail(ctx, q.GetMeta(), fmt.Sprintf("spec.roles[%d].world.mail", i), role.GetWorld().GetMail(), q.GetSubmitter()); err != nil {

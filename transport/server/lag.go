@@ -11,7 +11,6 @@ import (
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/system/clock"
 	"muster/transport/mux"
-	"muster/transport/rpcstatus"
 	"muster/transport/tlsconf"
 )
 
@@ -109,7 +108,7 @@ type doubt struct {
 // A connection has one such call at a time, which bounds what a stranger can make this node buffer.
 func (c *conn) admitDoubtful(ctx context.Context, header string) (context.Context, error) {
 	if !c.doubting.CompareAndSwap(false, true) {
-		return ctx, rpcstatus.Error(lagging)
+		return ctx, c.s.credentialError(lagging)
 	}
 	d := &doubt{header, sync.OnceFunc(func() { c.doubting.Store(false) })}
 	context.AfterFunc(ctx, d.settle)

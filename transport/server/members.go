@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -32,6 +33,21 @@ func (v *clusterService) RemoveNode(ctx context.Context, q *musterv1.RemoveNodeR
 		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "%v", err)
 	}
 	return &musterv1.RemoveNodeResponse{Members: v.s.cfg.Node.Members()}, nil
+}
+
+// markLateNodes reports nodes that lack an entry which is due. Such a node has a leader and takes
+// itself for ready, but writes would wait for it if another voter failed.
+func markLateNodes(r *musterv1.StatusResponse, due uint64, withAlarms bool) {
+	for _, n := range r.Nodes {
+		if !n.GetReady() || n.GetAppliedIndex() >= due {
+			continue
+		}
+		const problem = "it does not keep up with the leader, so the cluster cannot rely on it; if this lasts, check its network and its disk"
+		n.Ready, n.Problem = false, cmp.Or(n.Problem, problem)
+		if withAlarms {
+			r.Alarms = append(r.Alarms, NewAlarms("node", n.GetName(), "node "+n.GetName()+": "+problem)...)
+		}
+	}
 }
 
 // describeMembers completes the members of a status with the reports of their nodes.

@@ -24,7 +24,34 @@ func (s *Server) checkWorldReceiver(ctx context.Context, q *musterv1.UpsertWorld
 			}
 		})
 	}
-	return s.checkReceiver(ctx, "spec.notify", url, s.allowedReceivers(q.GetMeta()))
+	return s.checkJobReceiver(ctx, q.GetMeta(), "spec.notify", url)
+}
+
+// checkJobReceiver checks the receiver of a world or a role. Without notify-allow, only an
+// administrator may choose one on the leader's machine or link.
+func (s *Server) checkJobReceiver(ctx context.Context, meta *musterv1.RequestMeta, field, url string) error {
+	if url == "" {
+		return nil
+	}
+	if list := s.allowedReceivers(meta); list != "" {
+		return s.checkReceiver(ctx, field, url, list)
+	}
+	isExempt := false
+	s.local(func(st *fsm.State) {
+		rights, _ := st.RightsOf(callerOf(ctx))
+		isExempt = rights.IsAdmin() || st.Answered(meta)
+	})
+	if isExempt {
+		return nil
+	}
+	if _, _, leads := s.cfg.System.Serving(); !leads { // the settings of a follower may be outdated
+		return errNotLeading
+	}
+	var unlimited *webhook.Allowed
+	if err := unlimited.ForNonAdmin().Check(ctx, url); err != nil {
+		return form.Invalid(field, "%v; choose another receiver, or ask an administrator to add it", err)
+	}
+	return nil
 }
 
 // allowedReceivers returns notify-allow. A retry has no limit, since it must get the first answer.

@@ -100,12 +100,16 @@ type Node interface {
 	Staleness() *musterv1.Staleness
 	// Disk describes problems of this node's disk in sentences; none as a rule.
 	Disk() []string
+	// IsLeaderless reports whether the node neither leads nor follows a leader.
+	IsLeaderless() bool
 	// ClusterID is empty before the node belongs to a cluster.
 	ClusterID() string
 	// Peers returns all nodes of the configuration, including this one.
 	Peers() []*musterv1.NodeStatus
 	// Members returns the servers of Raft's configuration.
 	Members() []*musterv1.ClusterMember
+	// DueIndex returns the last log entry that each server should have applied by now.
+	DueIndex() uint64
 	// ServerList returns their addresses, separated by commas, and whether the list is up to date.
 	ServerList() (list string, current bool)
 	// Remove does what a RemoveNodeRequest asks for.

@@ -62,7 +62,7 @@ func (s *Server) addMissingFeatures(hosts []*musterv1.HostView) {
 	for _, h := range hosts {
 		h.FollowsSettings = s.cfg.Sessions.FollowsSettings(h.Proc)
 		usage := s.cfg.Sessions.Usage(h.Proc)
-		h.NoLimits, h.NoImages = usage.GetNoLimits(), usage.GetNoImages()
+		h.NoLimits, h.NoImages, h.NoFence = usage.GetNoLimits(), usage.GetNoImages(), usage.GetNoFence()
 		for _, world := range usage.GetWorlds() {
 			for _, bytes := range world.MemoryBytes {
 				h.MeasuredMemoryBytes += bytes

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -19,11 +20,13 @@ type System interface {
 
 // Hub finds the stream that speaks for a member. Safe for concurrent use.
 type Hub struct {
-	sys     System
-	leader  func() *musterv1.LeaderHint
-	node    string
-	servers func() []string
-	output  func(*musterv1.HostOutput)
+	sys        System
+	leader     func() *musterv1.LeaderHint
+	node       string
+	servers    func() []string
+	quorum     atomic.Pointer[Quorum]
+	isStopping atomic.Bool // see AnnounceStop
+	output     func(*musterv1.HostOutput)
 
 	relayed budget
 

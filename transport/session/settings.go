@@ -4,10 +4,12 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/version"
 )
@@ -43,9 +45,42 @@ func (h *Hub) SendSettings() {
 func (s *stream) sendWelcome(welcome *musterv1.Welcome) {
 	s.settingsMu.Lock()
 	defer s.settingsMu.Unlock()
-	s.settings = s.session.Settings()
+	s.settings = s.presentSettings()
 	welcome.Settings = s.settings
 	s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: welcome}})
+}
+
+// Quorum is what a host needs to tell an outage of the servers from its own cut.
+type Quorum struct {
+	// Voters has an address for each voter. It must not be changed.
+	Voters []string
+	// LeaderTimeout is how long a leader lasts without a majority.
+	LeaderTimeout time.Duration
+}
+
+// SetQuorum stores the present quorum, and sends a change to the hosts.
+func (h *Hub) SetQuorum(q Quorum) {
+	before := h.quorum.Swap(&q)
+	if before == nil || !slices.Equal(before.Voters, q.Voters) {
+		h.SendSettings()
+	}
+}
+
+// AnnounceStop sends the hosts their extensions, after System.ExtendLeases.
+func (h *Hub) AnnounceStop() {
+	h.isStopping.Store(true)
+	h.SendSettings()
+}
+
+func (s *stream) presentSettings() *musterv1.MemberSettings {
+	settings := s.session.Settings()
+	if q := s.hub.quorum.Load(); q != nil && settings.ClusterId != "" {
+		settings.Voters, settings.LeaderTimeoutNs = q.Voters, int64(q.LeaderTimeout)
+		if settings.Extension != 0 && s.hub.isStopping.Load() {
+			settings.ExtensionNs = int64(fsm.StopExtension)
+		}
+	}
+	return settings
 }
 
 func (s *stream) sendChangedSettings() {
@@ -55,7 +90,7 @@ func (s *stream) sendChangedSettings() {
 	if !isWelcomed || !s.followsSettings { // Such a client would take the message for a heartbeat.
 		return
 	}
-	if present := s.session.Settings(); !proto.Equal(present, s.settings) {
+	if present := s.presentSettings(); !proto.Equal(present, s.settings) {
 		s.settings = present
 		s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Settings{Settings: present}})
 	}

@@ -133,6 +133,9 @@ func (s *stream) write(ctx context.Context, broken <-chan error) error {
 		select {
 		case <-done:
 			if s.grpc.Context().Err() == nil {
+				if s.hub.isStopping.Load() {
+					_ = s.flush() // the extension of a host
+				}
 				return errEnded
 			}
 			return ctx.Err()
@@ -237,7 +240,7 @@ func (s *stream) hello(ctx context.Context, h *musterv1.Hello) error {
 	epoch, raftTerm := s.session.Term()
 	s.sendWelcome(&musterv1.Welcome{
 		Epoch: epoch, RaftTerm: raftTerm, Number: number, Node: s.hub.node, Servers: s.hub.servers(), Pass: s.session.Pass(speaksFor),
-		MachineVersion: s.session.MachineVersion(),
+		MachineVersion: s.session.MachineVersion(), ConfirmsRuns: len(verdicts) == 0 && s.session.SpeaksForHost(),
 	})
 	if len(verdicts) > 0 {
 		s.out.verdicts(verdicts)

@@ -333,7 +333,8 @@ var commandRows = []commandRow{
 
 // takeNoJob lists all other commands. A group stands for the commands in it.
 var takeNoJob = []string{
-	"access", "alarm", "attend", "batch-node", "bench", "cluster", "cordon", "debug", "dev", "drain", "health", "host", "hosts", "job list", "job schema",
+	"access", "alarm", "attend", "batch-node", "bench", "cluster", "cordon", "debug", "dev", "drain", "health", "host", "hosts", "remove-host",
+	"job list", "job schema",
 	"keep", "links", "login", "logout", "mpirun", "pin-image", "run", "sacctmgr", "salloc", "secret", "server", "setup", "shell", "sinfo",
 	"ssh-config", "ssh-server", "start", "state", "status", "stop", "team", "ui", "uncordon", "usage", "version", "whoami", "world create", "world list",
 }

@@ -127,6 +127,10 @@ func (f *fake) Hosts(_ context.Context, req *musterv1.HostsRequest) (*musterv1.H
 	return answer, nil
 }
 
+func (f *fake) Defer(context.Context, *musterv1.DeferRequest) (*musterv1.DeferResponse, error) {
+	return &musterv1.DeferResponse{}, nil
+}
+
 func (f *fake) ScheduleHost(_ context.Context, req *musterv1.ScheduleHostRequest) (*musterv1.ScheduleHostResponse, error) {
 	f.scheduled = req
 	answer := &musterv1.ScheduleHostResponse{Scheduling: &musterv1.Scheduling{State: req.GetState(), Reason: req.GetReason()}}
@@ -522,7 +526,7 @@ func TestExamples_AreValid(t *testing.T) {
 		code, _, errs := muster(t, slices.Insert(args, end, "--servers", address)...)
 		// This server has no living job, and no exec.
 		refusals := map[string]string{"forward": "has ended", "hold": "has ended", "release": "has ended", "ssh-proxy": "not implemented"}
-		if refusal := refusals[args[0]]; refusal != "" {
+		if refusal := refusals[args[0]]; refusal != "" && !slices.Contains(args, "--restored") {
 			require.Equal(t, 1, code, example)
 			require.Contains(t, errs, refusal, example)
 			continue

@@ -52,7 +52,7 @@ func TestSbatch_DependenciesHoldNumbers(t *testing.T) {
 	(&teamsPool{kindsPool: p}).awaitHistory(t, "wrap-2")
 	requireNeverRuns(sbatchSleep + "-d afterok:2_0:2_1")
 	p.expect(t, sbatchSleep+"-d afterok:3", 1, `--dependency: the outcome of 3 is no longer kept`)
-	p.expect(t, sbatchSleep+"-d afterany:3,afterok:999", 0, `there is no job 999, so this one does not wait`)
+	p.expect(t, sbatchSleep+"-d afterany:3,afterok:999", 1, `no job has had the number 999`)
 	p.expect(t, sbatchSleep+"-d afternotok:3", 0, `there is no job 3, so this one does not wait`)
 }
 
@@ -116,7 +116,8 @@ func TestSbatch_WaitsWithoutRecords(t *testing.T) {
 	case <-time.After(need.Patience):
 		t.Fatal("sbatch still waits")
 	}
-	p.expect(t, sbatchSleep+"-d afterok:1", 0, `there is no job 1, so this one does not wait`)
+	p.expect(t, sbatchSleep+"-d afterok:1", 1, `the outcome of 1 is no longer kept`)
+	p.expect(t, sbatchSleep+"-d afterany:1", 0, `there is no job 1, so this one does not wait`)
 }
 
 func TestScontrol_KeepsWhatUsersWrote(t *testing.T) {

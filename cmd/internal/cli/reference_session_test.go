@@ -303,11 +303,14 @@ func (s *session) closeHosts() {
 	s.until("muster world get sweep", matches(`Status: +Live(?s:.*)sleep 2000`))
 	s.runs("muster world update sweep --time 8h")
 	s.command("drain")
-	s.prose("In this example, the world `sweep` is running on `node-c`. The world does not have a restart policy, so draining the\n" +
-		"host stops it:")
-	s.runs(`muster drain node-c --grace 5m --reason "new disk"`)
+	s.prose("In this example, the world `sweep` is running on `node-c`. The world does not have a restart policy, so the drain\n" +
+		"waits for it, unless you add `--yes`:")
+	s.runs(`muster drain node-c --no-wait --reason "new disk"`)
+	s.runs("muster drain node-c --yes --grace 5m")
 	s.runs("muster hosts node-c")
 	require.Zero(s.t, s.hosts["c"].Stop())
+	s.command("remove-host")
+	s.runs("muster remove-host node-c")
 }
 
 func (s *session) stopWorld() {

@@ -112,6 +112,7 @@ func sections() []section {
 		{"Hosts", map[string]builder{
 			"host": serve.NewHost, "hosts": admin.NewHosts,
 			"cordon": schedule("cordon"), "uncordon": schedule("uncordon"), "drain": schedule("drain"),
+			"remove-host": schedule("remove-host"),
 		}},
 		{"Servers", map[string]builder{"server": serve.NewServer, "dev": serve.NewDev, "health": admin.NewHealth, "setup": setup.New}},
 		{"Cluster", map[string]builder{

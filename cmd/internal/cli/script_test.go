@@ -76,6 +76,7 @@ func TestScripts(t *testing.T) {
 			}
 			for name, value := range map[string]string{
 				"MUSTER_SERVERS": servers, "DEV": strings.Split(servers, ",")[0], "OWN": free[0], "OTHER": free[1], "THIRD": free[2],
+				"UID":     fmt.Sprint(os.Getuid()),
 				"RUNES63": strings.Repeat("é", 63), "RUNES64": strings.Repeat("é", 64),
 				"VALUE4000": strings.Repeat("v", 4000), "VALUE4096": strings.Repeat("v", 4096),
 				"XDG_STATE_HOME": os.Getenv("XDG_STATE_HOME"), "XDG_CONFIG_HOME": filepath.Join(env.WorkDir, "config"),

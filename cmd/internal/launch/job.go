@@ -51,7 +51,9 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	}
 	cfg.Offer.Worlds = []*musterv1.ReservedWorld{{World: j.spec.GetWorld(), Generation: j.generation}}
 	cfg.Hosts = j.hosts()
-	cfg.OwnUser = true // The ranks run as the user of this process.
+	cfg.NeverPauses = j.hosts() == 1 // no other machine can get its ranks
+	cfg.OwnUser = true               // The ranks run as the user of this process.
+	cfg.GPUs.IsUnreserved = j.spec.GetResources().GetGpus() == 0 && j.spec.GetExec().GetDevicesPerProc() == 0
 	cfg.Confinement = agent.Confinement{Why: "'muster run' leaves limits to Slurm, or whatever has started it"}
 	localAgent, err := agent.New(cfg)
 	if err != nil {

@@ -1,6 +1,7 @@
 package launch
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -26,6 +27,9 @@ import (
 	"muster/transport/client"
 	"muster/transport/tlsconf"
 )
+
+// DefaultEviction is how long the ranks of `muster run` wait for a machine that is silent.
+const DefaultEviction = 30 * time.Second
 
 // Config describes one node's part of a job.
 type Config struct {
@@ -111,7 +115,10 @@ func (j *job) runWithHeads(ctx context.Context, cfg Config) error {
 		return err
 	}
 	cfg.Access.Servers = shared.addresses()
-	j.maxSilence = time.Duration(cfg.Spec.GetTimeouts().GetEvictionNs())
+	j.maxSilence = cmp.Or(time.Duration(cfg.Spec.GetTimeouts().GetEvictionNs()), DefaultEviction)
+	if j.maxSilence > 0 && j.spec.Restart == nil && j.spec.ReplaceAfterNs == nil {
+		j.spec.ReplaceAfterNs = new(int64(j.maxSilence)) // a node that is cut off gives up after that time
+	}
 	j.silent = make(chan struct{})
 	j.leave = func() { shared.confirm(j) } // The heads serve until every node has confirmed the end.
 	return j.host(ctx, cfg)

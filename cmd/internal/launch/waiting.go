@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"muster/cmd/internal/slurm"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -87,10 +86,10 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 	j.absent = max(j.hosts()-len(present), 0)
 	switch {
 	case why.GetWorld().GetFirstCause() != nil && condition.GetStatus() == musterv1.Status_STATUS_UNHEALTHY:
-		if j.spec.GetTimeouts().GetEvictionNs() == fsm.Never {
+		if j.spec.GetTimeouts().GetEvictionNs() <= 0 { // never, or not while a rank runs
 			return condition.GetReason(), nil
 		}
-		return fmt.Sprintf("%s; if this continues, all ranks will be stopped (--eviction)", condition.GetReason()), nil
+		return condition.GetReason() + "; if this continues, all ranks will be stopped (--eviction, or --replace-after for a lost node)", nil
 	case len(present) < j.leastHosts():
 		return fmt.Sprintf("waiting for %d of %d nodes: %seach must run this command with --world %s%s%s",
 			j.leastHosts()-len(present), j.leastHosts(), j.missingNodes(present), j.spec.GetWorld(),

@@ -101,27 +101,47 @@ func (h *handover) attempt(ctx context.Context, successor string) {
 
 // votersWithRoom returns the free bytes of the other voters that could take over, by name.
 func (n *Node) votersWithRoom(ctx context.Context) map[string]int64 {
+	own := n.raft.Status()
+	free := map[string]int64{}
+	for id, status := range n.askVoters(ctx, func(s raftnode.Server) bool { return !s.HealthySince.IsZero() }) {
+		if canTakeOver(id, status, own) {
+			free[status.Nodes[0].Name] = status.Nodes[0].DiskFreeBytes
+		}
+	}
+	return free
+}
+
+// askVoters returns the local statuses of some other voters, by server id, as far as they answer.
+func (n *Node) askVoters(ctx context.Context, chosen func(raftnode.Server) bool) map[string]*musterv1.StatusResponse {
 	ctx, cancel := context.WithTimeout(ctx, roomTimeout)
 	defer cancel()
 	own := n.raft.Status()
-	free := map[string]int64{}
+	all := map[string]*musterv1.StatusResponse{}
 	var mu sync.Mutex
 	var queries sync.WaitGroup
 	for _, s := range own.Servers {
-		if !s.Voter || s.ID == own.ServerID || s.HealthySince.IsZero() {
+		if !s.Voter || s.ID == own.ServerID || !chosen(s) {
 			continue
 		}
 		queries.Go(func() {
 			status, err := n.statusAt(ctx, s.Address)
-			if err == nil && canTakeOver(s.ID, status, own) {
+			if err == nil && isStatusOf(s.ID, status) {
 				mu.Lock()
 				defer mu.Unlock()
-				free[s.Name] = status.Nodes[0].DiskFreeBytes
+				all[s.ID] = status
 			}
 		})
 	}
 	queries.Wait()
-	return free
+	return all
+}
+
+func isStatusOf(serverID string, status *musterv1.StatusResponse) bool {
+	return len(status.Nodes) > 0 && status.Nodes[0].ServerId == serverID
+}
+
+func isShortOfSpace(status *musterv1.StatusResponse) bool {
+	return slices.ContainsFunc(status.Alarms, func(a *musterv1.Alarm) bool { return a.Kind == "disk" })
 }
 
 func (n *Node) statusAt(ctx context.Context, address string) (*musterv1.StatusResponse, error) {
@@ -135,12 +155,11 @@ func (n *Node) statusAt(ctx context.Context, address string) (*musterv1.StatusRe
 
 // canTakeOver reports whether a voter's status shows that it is healthy, and known to have room.
 func canTakeOver(serverID string, status *musterv1.StatusResponse, leader raftnode.Status) bool {
-	if len(status.Nodes) == 0 || status.Nodes[0].ServerId != serverID {
+	if !isStatusOf(serverID, status) {
 		return false
 	}
 	voter := status.Nodes[0]
 	// A problem that the leader reports, too, concerns a third node, and not this voter.
 	hasOwnProblem := voter.Problem != "" && voter.Problem != leader.Problem
-	isShort := slices.ContainsFunc(status.Alarms, func(a *musterv1.Alarm) bool { return a.Kind == "disk" })
-	return voter.Ready && !hasOwnProblem && voter.DiskFreeBytes > 0 && !isShort
+	return voter.Ready && !hasOwnProblem && voter.DiskFreeBytes > 0 && !isShortOfSpace(status)
 }

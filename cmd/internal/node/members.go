@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"muster/raftnode"
 	"muster/system/archives"
 	"muster/transport/server"
+	"muster/transport/session"
 )
 
 // Members returns the servers of Raft's configuration. Only the leader knows their health.
@@ -23,6 +25,9 @@ func (n *Node) Members() (all []*musterv1.ClusterMember) {
 	}
 	return all
 }
+
+// DueIndex returns the last log entry that each server should have applied by now.
+func (n *Node) DueIndex() uint64 { return n.raft.DueIndex() }
 
 // Peers returns this node and the members. Before it has members, it returns all known nodes.
 func (n *Node) Peers() (all []*musterv1.NodeStatus) {
@@ -72,6 +77,18 @@ func (n *Node) announceServers(r raftnode.Status) {
 	if before != nil && before != list {
 		n.hub.SendServers(addresses)
 	}
+	n.announceQuorum(r)
+}
+
+// announceQuorum tells the hosts which servers they must ask about an outage.
+func (n *Node) announceQuorum(r raftnode.Status) {
+	quorum := session.Quorum{LeaderTimeout: cmp.Or(n.cfg.Timeout, raftnode.DefaultTimeout)}
+	for _, s := range r.Servers {
+		if s.Voter {
+			quorum.Voters = append(quorum.Voters, s.Address)
+		}
+	}
+	n.hub.SetQuorum(quorum)
 }
 
 // Rejoin replaces the server id of a node whose data directory was lost.

@@ -82,6 +82,9 @@ type Config struct {
 	MinFree int64
 	// AwaitRestore refuses members and worlds in a new cluster until a state file is restored.
 	AwaitRestore bool
+	// RefuseStrangers refuses the hosts that have ranks from another cluster. It is off for servers in
+	// memory, whose earlier cluster cannot return.
+	RefuseStrangers bool
 	// Saves is the schedule on which the node saves the state while it leads.
 	Saves saves.Schedule
 	// FreeBytes returns the free disk space; nil asks the file system.
@@ -134,6 +137,9 @@ type Node struct {
 	guard    guard
 	saver    *saves.Saver
 	ready    atomic.Bool // the node is in its cluster and knows the leader
+
+	strangers strangers
+	revokedAt atomic.Uint64 // the state's number after the last revocation that this process has applied
 
 	serverList atomic.Value // string: see ServerList
 	alarmClock server.AlarmClock
@@ -207,7 +213,7 @@ func (n *Node) assemble() {
 	n.server = server.New(server.Config{
 		System: n.system, Sessions: n.hub, Node: n, Output: n.output, Archives: n.archives,
 		Keys: cfg.Keys, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"),
-		Handled: n.metrics.Handled, Limited: n.metrics.Limited, Refused: n.metrics.Denied, AwaitsRestore: n.awaitsRestore,
+		Handled: n.metrics.Handled, Limited: n.metrics.Limited, Refused: n.metrics.Denied, AwaitsRestore: n.lacksItsState,
 		MailDomains: cmp.Or(cfg.Mail, &mail.Config{}).Domains,
 	})
 	n.archives.Bind(n.server.ArchivePeers())
@@ -221,6 +227,7 @@ func (n *Node) assemble() {
 		n.system.UseKeys(server.Keys{Keyring: cfg.Keys})
 	}
 	n.system.SignPosts(cmp.Or(cfg.PostKeys, cfg.Keys).WebhookKeys)
+	n.system.CheckSpaceWith(n.checkSpaceForRestore)
 	n.system.RewordPosts(n.server.AdviseEvents)
 	if cfg.Poster != nil {
 		n.system.PostThrough(cfg.Poster)
@@ -320,6 +327,9 @@ func (n *Node) restored() {
 func (n *Node) applied(e fsm.Effects) {
 	n.system.Applied(e)
 	n.mail.Add(e.Mail)
+	if e.Revoked {
+		n.revokedAt.Store(n.machine.state.Number())
+	}
 }
 
 // Time limits of the steps of Close.
@@ -332,7 +342,9 @@ const (
 // ends.
 func (n *Node) Close(ctx context.Context) error {
 	n.setReady(false)
-	if _, _, leads := n.system.Serving(); leads && len(n.Members()) > 1 {
+	// A successor would make the hosts give their extensions up, and then lose its majority.
+	isExtended := n.extendLeasesIfNeeded(ctx)
+	if _, _, leads := n.system.Serving(); leads && len(n.Members()) > 1 && !isExtended {
 		transfer, cancel := context.WithTimeout(ctx, transferTimeout)
 		if err := n.raft.HandOver(transfer); err != nil && !errors.Is(err, raftnode.ErrNotLeader) {
 			n.log.Warn("transfer of leadership failed; the other nodes will elect a leader", "error", err)
@@ -348,6 +360,24 @@ func (n *Node) Close(ctx context.Context) error {
 	n.cancel()
 	n.wait.Wait()
 	return errors.Join(err, n.mux.Close())
+}
+
+// extendLeasesIfNeeded keeps ranks from pausing while the machine of a leader reboots, if the other
+// voters are no majority.
+func (n *Node) extendLeasesIfNeeded(ctx context.Context) (isExtended bool) {
+	if _, _, leads := n.system.Serving(); !leads || n.raft.LeavesMajority(ctx) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
+	defer cancel()
+	isExtended, err := n.system.ExtendLeases(ctx)
+	if err != nil {
+		n.log.Warn("could not extend the leases of the hosts; jobs with restarts pause if this machine goes silent", "error", err)
+	}
+	if isExtended {
+		n.hub.AnnounceStop()
+	}
+	return isExtended
 }
 
 // abandonTimeout limits Abandon, since closing may itself wait for the disk.

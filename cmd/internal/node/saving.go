@@ -13,8 +13,10 @@ type saveSource struct{ *Node }
 // must not save, since its empty state would become the newest file.
 func (s saveSource) ShouldSave() bool {
 	_, _, leads := s.system.Serving()
-	return leads && !s.awaitsRestore()
+	return leads && !s.lacksItsState()
 }
+
+func (s saveSource) RevokedAt() uint64 { return s.revokedAt.Load() }
 
 func (s saveSource) Freeze() (frozen *fsm.Frozen, err error) {
 	s.raft.Read(func() { frozen, err = s.server.Freeze(s.machine.state) }) // The server allows only one Freeze at a time.

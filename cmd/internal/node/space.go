@@ -1,9 +1,14 @@
 package node
 
 import (
+	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode"
 	"muster/system"
 )
 
@@ -28,6 +33,30 @@ func (n *Node) refuseGrowth(c *musterv1.Command) *musterv1.Refusal {
 		Message: fmt.Sprintf("the disk of the leader, node %s, is short of space: %s are free, --min-free is %s; it hands over "+
 			"if a healthy voter has free space; otherwise free some space, and try again", n.cfg.Name, mebibytes(space.Free), mebibytes(space.Min)),
 	}
+}
+
+// checkSpaceForRestore returns an error unless this leader and each voter that answers can store
+// some more bytes. The leader must keep its --min-free, or it would refuse the rest of the restore.
+// Another voter takes entries until its disk is full, and then no longer counts for a majority.
+func (n *Node) checkSpaceForRestore(ctx context.Context, bytes int64) error {
+	var obstacles []string
+	if own := n.raft.Space(); own.Known && own.Free-own.Min < bytes {
+		obstacles = append(obstacles, fmt.Sprintf("the leader, node %s, has %s free and must keep %s (--min-free)",
+			n.cfg.Name, mebibytes(own.Free), mebibytes(own.Min)))
+	}
+	voters := n.askVoters(ctx, func(raftnode.Server) bool { return true })
+	for _, id := range slices.Sorted(maps.Keys(voters)) {
+		voter := voters[id].Nodes[0]
+		isKnown := voter.DiskFreeBytes > 0 || isShortOfSpace(voters[id])
+		if isKnown && voter.DiskFreeBytes < bytes {
+			obstacles = append(obstacles, fmt.Sprintf("node %s has %s free", voter.Name, mebibytes(voter.DiskFreeBytes)))
+		}
+	}
+	if len(obstacles) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the backup does not fit: it needs %s of disk space on each server, but %s; nothing was changed: "+
+		"free some space or enlarge the disk, and restore again", mebibytes(bytes), strings.Join(obstacles, ", and "))
 }
 
 // spaceAlarms returns an alarm if the disk is nearly full.

@@ -40,6 +40,12 @@ func (n *Node) Leader() *musterv1.LeaderHint {
 	return hint
 }
 
+// IsLeaderless reports whether this node neither leads nor follows a leader.
+func (n *Node) IsLeaderless() bool {
+	_, hasLeader := n.raft.Leader()
+	return !hasLeader
+}
+
 // Name returns the name of this node.
 func (n *Node) Name() string { return n.cfg.Name }
 
@@ -134,6 +140,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 	if n.awaitsRestore() {
 		add("restore", "", awaitsRestore)
 	}
+	add("restore", "", n.strangerAlarms()...)
 	if state.Restoring {
 		add("restore", "", "a restore is in progress: no member expires and nothing changes until it ends")
 	}

@@ -232,7 +232,12 @@ func scheduling(q *musterv1.ScheduleHostRequest) string {
 		hosts = append([]string{q.Host}, hosts...)
 	}
 	state := word(q.State, "STATE_")
-	if q.State == musterv1.Scheduling_STATE_UNSPECIFIED {
+	switch {
+	case q.Remove:
+		state = "removed"
+	case q.StopAll:
+		state += ", stops all"
+	case q.State == musterv1.Scheduling_STATE_UNSPECIFIED:
 		state = "open"
 	}
 	return list(hosts, name) + ": " + state

@@ -121,6 +121,9 @@ func (e explanation) why() {
 		e.Line("first cause: %s", CauseSentence(cause))
 	}
 	e.WriteString(LastLines(cause.GetExit()))
+	if advice := readOnlyAdvice(e.r.GetWorld().GetSpec(), cause.GetExit()); advice != "" {
+		e.Line("note: %s", advice)
+	}
 }
 
 // maxRecent is the number of recent events that are listed.

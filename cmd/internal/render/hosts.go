@@ -35,12 +35,15 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 			appendGPUTroubles(hostReason(h), h, answer),
 			shareText(h.GetUsedMilliCpus(), uint64(h.GetSpec().GetMilliCpus()), CPUsText),
 			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h), limitsText(h),
-			imagesText(h),
+			imagesText(h), fenceText(h),
 		})
 	}
-	const header = "HOST STATE SLOTS-USED GPUS-USED LABELS JOBS FAILURES LAST-REPORT REASON CPUS-USED MEMORY-USED OWNERS LIMITS IMAGES"
+	const header = "HOST STATE SLOTS-USED GPUS-USED LABELS JOBS FAILURES LAST-REPORT REASON CPUS-USED MEMORY-USED OWNERS LIMITS IMAGES FENCE"
 	titles := strings.Fields(header)
-	notes := slices.Concat(takeRepeatedAdvice(rows, titles, "LIMITS"), takeRepeatedAdvice(rows, titles, "IMAGES"))
+	var notes []string
+	for _, title := range []string{"LIMITS", "IMAGES", "FENCE"} {
+		notes = append(notes, takeRepeatedAdvice(rows, titles, title)...)
+	}
 	t.Table(header, rows)
 	for _, note := range notes {
 		t.Line("note: %s", OneLine(note))
@@ -90,7 +93,7 @@ func hostState(h *musterv1.HostView) string {
 	case drains && !RunsJobs(h):
 		states = append(states, "drained")
 	case isDrainPlanned:
-		states = append(states, "cordoned, drain in "+ageText(h.GetDrainInNs()))
+		states = append(states, fsm.SchedulingName(state)+", drain in "+ageText(h.GetDrainInNs()))
 	case state != musterv1.Scheduling_STATE_UNSPECIFIED:
 		states = append(states, fsm.SchedulingName(state))
 	}
@@ -154,6 +157,19 @@ func imagesText(h *musterv1.HostView) string {
 		return "yes"
 	case h.GetNoImages() != "":
 		return "no: " + h.GetNoImages()
+	}
+	return "no"
+}
+
+// fenceText returns whether a host with GPUs fences them, and why not.
+func fenceText(h *musterv1.HostView) string {
+	switch {
+	case len(h.GetSpec().GetDevices()) == 0:
+		return ""
+	case slices.Contains(h.GetSpec().GetFeatures(), "gpu-fence"):
+		return "yes"
+	case h.GetNoFence() != "":
+		return "no: " + h.GetNoFence()
 	}
 	return "no"
 }

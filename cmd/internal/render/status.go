@@ -87,12 +87,12 @@ func unhealthyProcs(state *musterv1.StateStatus) uint32 {
 	return state.GetUnhealthy() - min(state.GetUnhealthy(), state.GetPool().GetLost())
 }
 
-// lostNames returns the first hosts that are not alive, as in " (a, b)".
+// lostNames returns the first hosts that are lost, as in " (a, b)".
 func lostNames(hosts []*musterv1.HostView) string {
 	const maxNames = 5
 	var names []string
 	for _, h := range hosts {
-		if h.Health != musterv1.Health_HEALTH_ALIVE {
+		if h.Health != musterv1.Health_HEALTH_ALIVE && h.Health != musterv1.Health_HEALTH_STOPPED {
 			names = append(names, h.Name)
 		}
 	}
@@ -104,11 +104,11 @@ func lostNames(hosts []*musterv1.HostView) string {
 
 // poolText counts the hosts by state, the slots and GPUs in use, and the waiting worlds.
 func poolText(p *musterv1.PoolStatus, hosts []*musterv1.HostView) string {
-	text := strconv.FormatUint(uint64(p.GetOpen()+p.GetCordoned()+p.GetDraining()+p.GetLost()), 10)
+	text := strconv.FormatUint(uint64(p.GetOpen()+p.GetCordoned()+p.GetDraining()+p.GetLost()+p.GetLeft()), 10)
 	for _, part := range []struct {
 		n    uint32
 		what string
-	}{{p.GetCordoned(), "cordoned"}, {p.GetDraining(), "draining"}, {p.GetLost(), "lost" + lostNames(hosts)}} {
+	}{{p.GetCordoned(), "cordoned"}, {p.GetDraining(), "draining"}, {p.GetLeft(), "left"}, {p.GetLost(), "lost" + lostNames(hosts)}} {
 		if part.n > 0 {
 			text += fmt.Sprintf(", %d %s", part.n, part.what)
 		}

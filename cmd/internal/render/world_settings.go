@@ -81,6 +81,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		for _, mount := range image.Mounts {
 			add(true, "Mount", mountText(mount))
 		}
+		add(image.Writable, "Writable", "yes")
 	}
 	add(spec.Private, "Private", "yes")
 	add(spec.LogFile != "", "Log file", spec.LogFile)

@@ -72,6 +72,9 @@ type Batch struct {
 	IsAllocation bool `json:",omitempty"`
 	// Lease is the hexadecimal id of the lease with which the leader ends a running allocation.
 	Lease string `json:",omitempty"`
+	// StepsWait makes a step wait for its processors unless it has --overlap. The jobs of v1.6.0 lack
+	// it, and may rely on steps that overlap.
+	StepsWait bool `json:",omitempty"`
 	// WarnsScript sends the signal before the time limit to the script, and not to the tasks.
 	WarnsScript bool `json:",omitempty"`
 	// LoginShell means that the interpreter reads a profile, which may replace PATH.

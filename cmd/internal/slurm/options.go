@@ -18,29 +18,53 @@ func sharedOptions() Options {
 			N|nodes= n|ntasks= ntasks-per-node|tasks-per-node= ntasks-per-gpu= c|cpus-per-task= O|overcommit
 			w|nodelist= F|nodefile= x|exclude= exclusive[=]
 			gres= G|gpus= gpus-per-node= gpus-per-task= gpu-bind= cpus-per-gpu= mem= mem-per-cpu= mem-per-gpu=`),
-		Site(`A|account= q|qos= wckey= mail-type= mail-user= M|clusters|cluster= cluster-constraint= reservation=
-			L|licenses= mcs-label= nice[=] priority= time-min= tmp= propagate[=] profile= acctg-freq= power= reboot
-			delay-boot= network= switches= contiguous spread-job use-min-nodes s|oversubscribe k|no-kill[=]
-			hint= mem-bind|mem_bind= cpu-freq= gpu-freq= gres-flags= B|extra-node-info= S|core-spec= thread-spec=
+		Site(`A|account= q|qos= wckey= mail-type= mail-user= time-min= propagate[=] profile= acctg-freq= power=
+			delay-boot= network= switches= s|oversubscribe
+			hint= mem-bind|mem_bind= cpu-freq= gpu-freq= gres-flags= B|extra-node-info=
 			sockets-per-node= cores-per-socket= threads-per-core= ntasks-per-core= ntasks-per-socket= prefer=`),
 		Refused("deadline=", "use --time"),
 		Refused("gpus-per-socket= tres-per-task=", "use --gpus-per-node, --gpus-per-task or --cpus-per-task"),
 		Refused("bb= bbf=", "copy the files in the script"),
 		Refused("uid= gid=", "a job runs as its submitter"),
 		Refused("container=", "pass the root directory of that bundle to --container-image"),
-		Site("segment= spread-segments consolidate-segments stepmgr oom-kill-step[=] extra=").Unabbreviated(),
+		Site("stepmgr oom-kill-step[=] extra=").Unabbreviated(),
 		Refused("tres-bind=", "use --gpu-bind").Unabbreviated(),
 		Refused("container-id=", "use --container-image").Unabbreviated(),
 		pyxisOptions(),
 	)
 }
 
+// schedulingOptions change where, when or beside whom a job runs. So a job obeys or refuses each.
+func schedulingOptions() Options {
+	const chooseHosts = "choose the hosts with --constraint, --partition or --nodelist"
+	return slices.Concat(
+		Works("M|clusters|cluster= nice[=] priority= use-min-nodes k|no-kill[=]"),
+		Refused("reservation= cluster-constraint=", "omit it, and "+chooseHosts),
+		Refused("tmp=", "omit it, or label the hosts with large disks and use --constraint"),
+		Refused("L|licenses=", "limit the jobs that run at once with --dependency=singleton, or with % in --array"),
+		Refused("mcs-label= S|core-spec= thread-spec=", "use --exclusive"),
+		Refused("reboot", "omit it, or ask an operator to drain and reboot the hosts"),
+		Refused("spread-job", "give the number of --nodes"),
+		Refused("contiguous", "use '#MUSTER --same LABEL'"),
+		Refused("segment= spread-segments consolidate-segments", "use '#MUSTER --same LABEL'").Unabbreviated(),
+	)
+}
+
+// withoutEffect returns options that are ignored with a note. A step has no use for those of a job.
+func (options Options) withoutEffect() Options {
+	for _, o := range options {
+		o.Use, o.Instead = OfSite, ""
+	}
+	return options
+}
+
 // SbatchOptions returns the options of sbatch.
 var SbatchOptions = sync.OnceValue(func() Options {
-	return slices.Concat(sharedOptions(),
+	return slices.Concat(sharedOptions(), schedulingOptions(),
 		Works(`wrap= parsable W|wait test-only a|array= d|dependency= kill-on-invalid-dep= requeue no-requeue signal=
 			H|hold b|begin= p|partition= C|constraint= mincpus= m|distribution= comment= wait-all-nodes= ignore-pbs`),
-		Site("get-user-env[=] batch="),
+		Site("get-user-env[=]"),
+		Refused("batch=", "use --constraint, which applies to all nodes"),
 		Site("resv-ports[=]").Unabbreviated(),
 		Refused("export-file=", "export the variables, or use --export"),
 	)
@@ -48,7 +72,7 @@ var SbatchOptions = sync.OnceValue(func() Options {
 
 // SrunOptions returns the options of srun.
 var SrunOptions = sync.OnceValue(func() Options {
-	return slices.Concat(sharedOptions(),
+	return slices.Concat(sharedOptions(), schedulingOptions().withoutEffect(),
 		Works(`jobid= l|label u|unbuffered K|kill-on-bad-exit[=] W|wait= overlap exact whole r|relative= m|distribution=
 			mpi= E|preserve-env X|disable-status quit-on-interrupt accel-bind= pty cpu-bind|cpu_bind=`),
 		Site(`p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
@@ -85,7 +109,8 @@ const (
 
 // SbatchVariables returns the settings of the variables SBATCH_*. lookUp is like os.LookupEnv.
 func SbatchVariables(lookUp func(string) (string, bool)) Settings {
-	return fromVariables(SbatchOptions(), "SBATCH_", sbatchVariables, lookUp)
+	ofAllCommands := fromVariables(SbatchOptions(), "SLURM_", "CLUSTERS", lookUp)
+	return append(ofAllCommands, fromVariables(SbatchOptions(), "SBATCH_", sbatchVariables, lookUp)...)
 }
 
 // SrunVariables returns the settings that srun takes from the variables SLURM_* and SRUN_*.

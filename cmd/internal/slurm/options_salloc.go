@@ -9,7 +9,7 @@ import (
 // SallocOptions returns the options of salloc.
 var SallocOptions = sync.OnceValue(func() Options {
 	isForScripts := func(o *Option) bool { return isAmong(o.Name, "export input output error open-mode") }
-	return slices.Concat(slices.DeleteFunc(sharedOptions(), isForScripts),
+	return slices.Concat(slices.DeleteFunc(sharedOptions(), isForScripts), schedulingOptions(),
 		Works(`no-shell I|immediate[=] K|kill-command[=] d|dependency= signal= p|partition= C|constraint= mincpus=
 			H|hold b|begin= m|distribution= comment= wait-all-nodes= no-bell`),
 		Site("bell get-user-env[=] x11[=]"),

@@ -16,10 +16,11 @@ import (
 func pyxisOptions() Options {
 	return slices.Concat(
 		Works("container-image= container-mounts= container-workdir= container-env= container-name="),
+		Works("container-writable container-readonly"),
 		// These describe what Muster does anyway.
-		Works("container-mount-home container-writable no-container-remap-root no-container-entrypoint"),
+		Works("container-mount-home no-container-remap-root no-container-entrypoint"),
 		// These are accepted with a warning from pyxisWithoutEffect.
-		Works("no-container-mount-home container-readonly container-remap-root container-entrypoint-log"),
+		Works("no-container-mount-home container-remap-root container-entrypoint-log"),
 		Refused("container-entrypoint", "begin the command with the entry point of the image"),
 		Refused("container-save=",
 			"build the image beforehand, or keep the files for later steps with --container-name"),
@@ -30,15 +31,14 @@ func pyxisOptions() Options {
 // pyxisWithoutEffect has the options that get a warning, with the reason.
 var pyxisWithoutEffect = map[string]string{
 	"no-container-mount-home":  "a container always has your home directory",
-	"container-readonly":       "a container is always writable, and its image never changes",
-	"container-remap-root":     "you keep your user id, and may change all files of the image",
+	"container-remap-root":     "you keep your user id, and with --container-writable may change all files of the image",
 	"container-entrypoint-log": "the entry point does not run",
 }
 
 // PyxisVariables returns the settings of the variables PYXIS_*, which all other settings override.
 func PyxisVariables(lookUp func(string) (string, bool)) Settings {
 	const names = `CONTAINER_IMAGE CONTAINER_MOUNTS CONTAINER_WORKDIR CONTAINER_ENV CONTAINER_NAME CONTAINER_SAVE
-		CONTAINER_UNSHARE CONTAINER_ENTRYPOINT CONTAINER_READONLY CONTAINER_REMAP_ROOT`
+		CONTAINER_UNSHARE CONTAINER_ENTRYPOINT CONTAINER_WRITABLE CONTAINER_READONLY CONTAINER_REMAP_ROOT`
 	return fromVariables(pyxisOptions(), "PYXIS_", names, lookUp)
 }
 
@@ -52,6 +52,8 @@ type Container struct {
 	Workdir string   `json:",omitempty"`
 	// Env names the variables that the image does not override.
 	Env []string `json:",omitempty"`
+	// Writable is Image.Writable.
+	Writable bool `json:",omitempty"`
 }
 
 // HasDetails reports whether mounts, a working directory or variables are set. All need an image.
@@ -87,6 +89,8 @@ func (c *Container) apply(s Setting, dir string) (err error) {
 	switch s.Name {
 	case "container-image":
 		c.Image, err = imageOfPyxis(s.Value, dir)
+	case "container-writable", "container-readonly":
+		c.Writable = s.Name == "container-writable"
 	case "container-workdir":
 		c.Workdir = filepath.Join("/", s.Value)
 	case "container-env":

@@ -47,7 +47,7 @@ func TestReadContainer_ListsGrowAndOverrideVariables(t *testing.T) {
 		})
 	require.NoError(t, err)
 	assert.Equal(t, Container{
-		Image: "i", Name: "n", Workdir: "/w", Env: []string{"A", "B", "C"},
+		Image: "i", Name: "n", Workdir: "/w", Env: []string{"A", "B", "C"}, Writable: true,
 		Mounts: []string{"/a:/a", "/home/ann/b:/c:ro", "/home/ann:/d"},
 	}, c)
 	require.Len(t, notes, 2)

@@ -94,12 +94,12 @@ func TestSettings_ReplacedOnesAreNotChecked(t *testing.T) {
 	c, notes, err := ReadContainer(given, "/")
 	require.NoError(t, err)
 	assert.Empty(t, notes)
-	assert.Equal(t, Container{Image: "b", Mounts: []string{"/c:/c"}}, c)
+	assert.Equal(t, Container{Image: "b", Mounts: []string{"/c:/c"}, Writable: true}, c)
 }
 
 func TestVariables_SetOptions(t *testing.T) {
 	everything := func(string) (string, bool) { return "1", true }
-	assert.Len(t, SbatchVariables(everything), len(strings.Fields(sbatchVariables)))
+	assert.Len(t, SbatchVariables(everything), len(strings.Fields(sbatchVariables+" SLURM_CLUSTERS")))
 	assert.Len(t, SrunVariables(everything), len(strings.Fields(srunVariables)))
 	env := map[string]string{
 		"SBATCH_TIMELIMIT": "5", "SBATCH_NODES": "2", "SBATCH_WAIT": "0", "SBATCH_REQUEUE": "", "SBATCH_OUTPUT": "", "SBATCH_MEM_PER_NODE": "1G",

@@ -109,6 +109,13 @@ func (settings Settings) Appends() (bool, error) {
 	return strings.HasPrefix(mode, "a"), nil
 }
 
+// KeepsEarlierAttempts reports whether the output files of an attempt must keep what earlier
+// attempts have written. mode is the value of --open-mode, or empty.
+func KeepsEarlierAttempts(attempt int, mode string) bool { return attempt > 1 && mode == "" }
+
+// The names of the output file of a script without --output.
+const DefaultOutput, DefaultArrayOutput = "slurm-%j.out", "slurm-%A_%a.out"
+
 // IsCyclic reads --distribution. Only its first level is about nodes; the others bind processors.
 func (settings Settings) IsCyclic() (bool, error) {
 	s, _ := settings.Last("distribution")

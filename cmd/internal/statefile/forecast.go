@@ -10,8 +10,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// After a restore, each host reports which runs it has. A run of the file that its host lacks
-// counts as lost, and the policy of its world applies. A run that the file lacks is ended.
+// A job that the cluster has seen end stays ended. For the others, each host reports which runs it
+// has. A run of the file that its host lacks counts as lost, and the policy of its world applies,
+// but a restart waits for a release. A run that the file lacks is ended. The rules are in
+// fsm/rules_log_restore_ends.go and fsm/rules_log_restore_holds.go.
 //
 // For example, a file has 4 running ranks, and rank 3 has restarted since. Then 3 runs are kept,
 // the old run of rank 3 is lost, and its new run is stray. If the policy restarts all ranks, the
@@ -19,12 +21,13 @@ import (
 
 // Outcomes of a world after a restore.
 const (
-	OutcomeRunsAgain = "runs again"
-	OutcomeFails     = "fails"
-	OutcomeUnhealthy = "unhealthy"
-	OutcomeEnds      = "ends"
-	OutcomeGone      = "gone"
-	OutcomeUnknown   = "unknown"
+	OutcomeHeld       = "held"
+	OutcomeStaysEnded = "stays ended"
+	OutcomeFails      = "fails"
+	OutcomeUnhealthy  = "unhealthy"
+	OutcomeEnds       = "ends"
+	OutcomeGone       = "gone"
+	OutcomeUnknown    = "unknown"
 )
 
 // Forecast is what follows from a restore for jobs and their programs.
@@ -53,8 +56,9 @@ type Effect struct {
 
 // run is the program of a rank. Its order is 0 while the rank waits.
 type run struct {
-	order uint64
-	state musterv1.Assignment_State
+	order        uint64
+	state        musterv1.Assignment_State
+	hasCompleted bool
 }
 
 func (r run) isRunning() bool {
@@ -66,7 +70,7 @@ func (r run) isOpen() bool { return r.order != 0 && r.state != musterv1.Assignme
 
 func (w *World) addProc(p *musterv1.ProcRecord) {
 	if a := p.GetAssignment(); a != nil {
-		w.runs = append(w.runs, run{a.Order, a.State})
+		w.runs = append(w.runs, run{a.Order, a.State, p.GetHealth() == musterv1.Health_HEALTH_COMPLETED})
 	} else if p.GetHealth() == musterv1.Health_HEALTH_ALIVE {
 		w.joined = append(w.joined, p.GetProc().GetRank())
 	}
@@ -127,12 +131,21 @@ func Predict(live, file *Summary) Forecast {
 			continue // it awaits its creation, so it is no job yet
 		}
 		var e Effect
-		if current := present[saved.life()]; current != nil || sameCluster {
+		current := present[saved.life()]
+		if status := live.endOf(saved, current, file); status != "" {
+			e = Effect{Outcome: OutcomeStaysEnded, Detail: staysEnded(status)}
+			if current != nil {
+				e.EndedPrograms = current.count(run.isRunning)
+			}
+			add(saved, e)
+			continue
+		}
+		if current != nil || sameCluster {
 			e = effectOn(saved, cmp.Or(current, &World{}))
 		} else {
 			e = guess(saved)
 		}
-		mustStart := saved.End == nil && (saved.waits() || saved.Stop != 0 || e.Outcome == OutcomeRunsAgain)
+		mustStart := saved.End == nil && (saved.waits() || saved.Stop != 0 || e.Outcome == OutcomeHeld)
 		if mustStart && !file.canDecrypt(saved, live.Core.Security) {
 			e.Outcome, e.Detail = OutcomeFails, "it cannot start, since it is encrypted with another secret; submit it again"
 		}
@@ -146,6 +159,15 @@ func Predict(live, file *Summary) Forecast {
 			detail := "it had already ended at the time of the backup, and will be shown as " + saved.Status()
 			add(current, Effect{Outcome: OutcomeEnds, EndedPrograms: running, Detail: detail})
 		}
+	}
+	for _, saved := range file.Jobs {
+		if e := live.effectOnJob(saved, file); e.Outcome != "" {
+			f.Worlds = append(f.Worlds, e)
+		}
+	}
+	if live.Core.MachineVersion < fsm.RestoresHoldJobs {
+		f.Warnings = append(f.Warnings, Warning{Kind: WarningRules, Text: "this cluster follows rules before version 8, so the jobs that are " +
+			"listed as held or ended may run again; finish the upgrade first: see 'muster cluster upgrade-check'"})
 	}
 	slices.SortFunc(f.Worlds, func(a, b Effect) int {
 		return cmp.Or(cmp.Compare(a.World, b.World), cmp.Compare(a.Generation, b.Generation))
@@ -191,7 +213,7 @@ func compareRuns(saved, current *World) (d difference) {
 	ending := current.GetStop() != saved.Stop && stopsAllRanks
 	open := map[uint64]run{}
 	for _, r := range current.runs {
-		if r.isOpen() && !ending {
+		if (r.isOpen() || r.hasCompleted) && !ending {
 			open[r.order] = r
 		}
 	}
@@ -200,7 +222,7 @@ func compareRuns(saved, current *World) (d difference) {
 		case !r.isOpen():
 		case present.isRunning():
 			d.kept++
-		case found: // Its order is still open, but it does not run yet.
+		case found: // It has completed, which the restore keeps, or it does not run yet.
 		case r.isRunning():
 			d.lost++
 		default:
@@ -227,15 +249,17 @@ func effectOn(saved, current *World) Effect {
 		since = "ranks have ended or started since the backup"
 	}
 	switch {
-	case !hasEnded && d.stray+d.lost+d.ordered+d.left == 0:
+	case !hasEnded && d.stray+d.lost+d.ordered+d.left == 0 && !(saved.waits() && isKeptBack(saved, current)):
 		return Effect{}
 	case saved.End != nil:
 		return Effect{Outcome: OutcomeEnds, EndedPrograms: d.stray + d.kept, Detail: endsAs(saved)}
 	case saved.Stop != 0: // A stop without a final status is a restart.
 		return Effect{
-			Outcome: OutcomeRunsAgain, EndedPrograms: d.stray,
-			Detail: since + "; it was restarting at the time of the backup, and will run again",
+			Outcome: OutcomeHeld, EndedPrograms: d.stray,
+			Detail: since + "; it was restarting at the time of the backup, and " + untilReleased,
 		}
+	case d.lost+d.ordered > 0 && d.kept == 0 && !hasEnded:
+		return Effect{Outcome: OutcomeHeld, EndedPrograms: d.stray, Detail: since + "; it " + untilReleased}
 	case d.lost+d.ordered > 0:
 		e, endsAll := afterLoss(saved)
 		e.EndedPrograms = d.stray
@@ -243,19 +267,27 @@ func effectOn(saved, current *World) Effect {
 			e.EndedPrograms += d.kept
 		}
 		e.Detail = since + "; " + e.Detail
-		if d.lost == 0 && e.Outcome != OutcomeRunsAgain {
+		if d.lost == 0 && e.Outcome != OutcomeHeld {
 			e.Outcome = OutcomeUnknown
-			e.Detail += ", or run again if its host has no record of the start"
+			e.Detail += ", or be held if its host has no record of the start"
 		}
 		return e
 	case saved.waits():
 		return Effect{
-			Outcome: OutcomeRunsAgain, EndedPrograms: d.stray,
-			Detail: since + "; it was waiting at the time of the backup, and will run again",
+			Outcome: OutcomeHeld, EndedPrograms: d.stray,
+			Detail: since + "; it was waiting at the time of the backup, and " + untilReleased,
 		}
 	}
 	return Effect{Outcome: OutcomeUnhealthy, EndedPrograms: d.stray, Detail: since + "; " + lacksRanks(saved)}
 }
+
+// isKeptBack reports whether a world that waits in both states has run or was held in between.
+func isKeptBack(saved, current *World) bool {
+	hasNewHold := saved.Deferral.GetHold() == nil && current.Deferral.GetHold() != nil
+	return hasNewHold || saved.AttemptNumber != current.AttemptNumber
+}
+
+const untilReleased = "is held until you release it"
 
 func endsAs(saved *World) string {
 	return "it was stopping at the time of the backup, and will be shown as " + fsm.StatusName(saved.End.GetStatus())
@@ -272,9 +304,9 @@ func afterLoss(saved *World) (e Effect, endsAll bool) {
 	case spec.GetRestart() == nil:
 		return Effect{Outcome: OutcomeFails, Detail: "it will be shown as Failed"}, true
 	case spec.Restart.Ranks == musterv1.RestartPolicy_RANKS_FAILED:
-		return Effect{Outcome: OutcomeRunsAgain, Detail: "the ranks that have ended will run again"}, false
+		return Effect{Outcome: OutcomeHeld, Detail: "the ranks that have ended are held until you release it"}, false
 	}
-	return Effect{Outcome: OutcomeRunsAgain, Detail: "all ranks will run again"}, true
+	return Effect{Outcome: OutcomeHeld, Detail: "it " + untilReleased}, true
 }
 
 // lacksRanks describes a world whose missing ranks no policy starts again.
@@ -298,8 +330,10 @@ func guess(saved *World) Effect {
 	case saved.End != nil:
 		return Effect{Outcome: OutcomeEnds, Detail: endsAs(saved)}
 	case saved.Stop != 0 || saved.waits():
-		return Effect{Outcome: OutcomeUnknown, Detail: "it was waiting at the time of the backup; " +
-			"it will run, even if it has already run since then"}
+		if saved.Spec.GetExec() != nil {
+			return Effect{Outcome: OutcomeHeld, Detail: "it may have run after the backup, and " + untilReleased}
+		}
+		loss.Detail = lacksRanks(saved)
 	case len(saved.runs) == 0:
 		loss.Detail = lacksRanks(saved)
 	}

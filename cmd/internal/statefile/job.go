@@ -11,6 +11,8 @@ import (
 type Job struct {
 	*musterv1.JobRecord
 	outcomes uint64 // a hash of the outcomes of all its replicas or tasks
+	// blocks has those outcomes.
+	blocks []*musterv1.JobOutcomes
 }
 
 // Status returns the status as the command line shows it.
@@ -18,6 +20,7 @@ func (j *Job) Status() string { return fsm.StatusName(j.GetCondition().GetStatus
 
 // add folds one record of outcomes into the hash j.outcomes.
 func (j *Job) add(part *musterv1.JobOutcomes) {
+	j.blocks = append(j.blocks, part)
 	ofPart := maphash.Bytes(seed, part.Outcomes)
 	j.outcomes = maphash.Comparable(seed, [4]uint64{j.outcomes, uint64(part.Role), uint64(part.First), ofPart})
 }

@@ -34,8 +34,10 @@ type Summary struct {
 	PastJobs uint32
 
 	needs      Needs
-	sealedWith map[string]string // the fingerprint of each environment's secret, by its id
-	usageDay   uint32            // of the latest record of usage; they are sorted by day
+	worldsOf   map[uint64][]*World // the living ones, by the generation of their job
+	past       map[uint64]pastJob  // the history, by generation
+	sealedWith map[string]string   // the fingerprint of each environment's secret, by its id
+	usageDay   uint32              // of the latest record of usage; they are sorted by day
 	detached   members
 	hostNames  map[uint32]string // by number
 	buffer     []byte            // reused by addMember
@@ -94,7 +96,7 @@ func read(r io.Reader, visit func(proto.Message) error, check checkFunc) (*Summa
 		Header: file.Header(), Worlds: map[string]*World{}, Ended: map[string]*World{},
 		Hosts: map[string]*musterv1.HostRecord{}, Identities: map[string]*musterv1.AccessRecord{},
 		detached: members{}, hostNames: map[uint32]string{}, sealedWith: map[string]string{},
-		Teams: map[string]*musterv1.TeamRecord{}, Jobs: map[string]*Job{},
+		Teams: map[string]*musterv1.TeamRecord{}, Jobs: map[string]*Job{}, past: map[uint64]pastJob{}, worldsOf: map[uint64][]*World{},
 	}
 	if err := visit(s.Header); err != nil {
 		return nil, err
@@ -123,7 +125,11 @@ func (s *Summary) add(record *musterv1.Record) {
 	case *musterv1.Record_Core:
 		s.Core = r.Core
 	case *musterv1.Record_World:
-		s.Worlds[r.World.World] = &World{WorldRecord: r.World, members: members{}}
+		w := &World{WorldRecord: r.World, members: members{}}
+		s.Worlds[w.World] = w
+		if w.Replica != nil {
+			s.worldsOf[w.Replica.Generation] = append(s.worldsOf[w.Replica.Generation], w)
+		}
 	case *musterv1.Record_Ended:
 		s.Ended[fmt.Sprintf("%s (generation %d)", r.Ended.World, r.Ended.Generation)] = &World{WorldRecord: r.Ended}
 	case *musterv1.Record_Proc:
@@ -150,6 +156,7 @@ func (s *Summary) add(record *musterv1.Record) {
 		s.Jobs[r.JobOutcomes.Job].add(r.JobOutcomes)
 	case *musterv1.Record_PastJob:
 		s.PastJobs++
+		s.addPast(r.PastJob)
 	case *musterv1.Record_Archive:
 		s.Uploads++
 	case *musterv1.Record_Usage:

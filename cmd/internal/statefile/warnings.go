@@ -24,6 +24,7 @@ import (
 const (
 	WarningSecret  = "secret"
 	WarningManager = "manager"
+	WarningRules   = "rules"
 )
 
 // Warning describes harm that may follow a successful restore.

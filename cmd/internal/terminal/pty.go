@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/creack/pty"
+	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
 	"muster/cmd/internal/child/keeper"
@@ -93,4 +94,14 @@ func forwardInput(ours, in *os.File, typed <-chan []byte, resized <-chan os.Sign
 func IsTerminal(stream any) bool {
 	file, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(file.Fd()))
+}
+
+// IsForeground reports whether a reader is a terminal that this process can read without being
+// stopped as a background job.
+func IsForeground(stream any) bool {
+	if !IsTerminal(stream) {
+		return false
+	}
+	group, err := unix.IoctlGetInt(int(stream.(*os.File).Fd()), unix.TIOCGPGRP)
+	return err != nil || group == syscall.Getpgrp() // only the controlling terminal has job control
 }

@@ -66,6 +66,7 @@ func startNamedAgents(ctx context.Context, c *cluster.Cluster, names []string, d
 	}
 	return agents, c.Await(ctx, "the agents", func(ctx context.Context) (bool, error) {
 		pool, err := c.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{})
-		return len(pool.GetHosts()) == len(names), err
+		isAway := func(h *musterv1.HostView) bool { return h.Health != musterv1.Health_HEALTH_ALIVE }
+		return len(slices.DeleteFunc(pool.GetHosts(), isAway)) == len(names), err
 	})
 }

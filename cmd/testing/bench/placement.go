@@ -42,7 +42,11 @@ func measurePlacement(hosts, changes int) (took applyTimes) {
 		p.create(i >= hosts/hostsPerJob)
 	}
 	p.Settle()
-	p.OnApply = func(_ []*musterv1.Command, d time.Duration) { took.hosts = append(took.hosts, d) }
+	p.OnApply = func(commands []*musterv1.Command, d time.Duration) {
+		if commands[0].GetJoin() != nil || commands[0].GetLeave() != nil {
+			took.hosts = append(took.hosts, d)
+		}
+	}
 	for range changes / 2 {
 		i := rand.IntN(hosts)
 		p.RemoveHost(fmt.Sprint("host-", i))

@@ -58,6 +58,7 @@ type rack struct {
 // rackUsage is what a rack has used since its start.
 type rackUsage struct {
 	Handshakes int64
+	Lapses     int64 // see leaseWatcher
 	CPU        time.Duration
 }
 
@@ -111,8 +112,8 @@ func serveRack(ctx context.Context) error {
 	if err := questions.Decode(&cfg); err != nil {
 		return err
 	}
-	var handshakes atomic.Int64
-	hosts, err := cfg.join(ctx, &handshakes)
+	var handshakes, lapses atomic.Int64
+	hosts, err := cfg.join(ctx, &handshakes, &lapses)
 	if err != nil {
 		return err
 	}
@@ -135,7 +136,7 @@ func serveRack(ctx context.Context) error {
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &own); err != nil {
 			return err
 		}
-		used := rackUsage{handshakes.Load(), time.Duration(own.Utime.Nano() + own.Stime.Nano())}
+		used := rackUsage{handshakes.Load(), lapses.Load(), time.Duration(own.Utime.Nano() + own.Stime.Nano())}
 		if err := json.NewEncoder(answers).Encode(used); err != nil {
 			return err
 		}
@@ -143,7 +144,7 @@ func serveRack(ctx context.Context) error {
 }
 
 // join adds the hosts to the pool. Each has a session of its own.
-func (cfg rackConfig) join(ctx context.Context, handshakes *atomic.Int64) ([]*client.Member, error) {
+func (cfg rackConfig) join(ctx context.Context, handshakes, lapses *atomic.Int64) ([]*client.Member, error) {
 	hosts := make([]*client.Member, cfg.Hosts)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(min(joiningClients*max(cfg.Hosts/cfg.Clients, 1), joiningHosts))
@@ -163,7 +164,9 @@ func (cfg rackConfig) join(ctx context.Context, handshakes *atomic.Int64) ([]*cl
 		}
 		for n := i; n < cfg.Hosts; n += cfg.Clients {
 			group.Go(func() (err error) {
-				hosts[n], err = conn.Join(ctx, simulatedHost(fmt.Sprintf("host-%05d", n), cfg.Slots))
+				host := simulatedHost(fmt.Sprintf("host-%05d", n), cfg.Slots)
+				host.Host = &leaseWatcher{lapses: lapses}
+				hosts[n], err = conn.Join(ctx, host)
 				return err
 			})
 		}
@@ -193,3 +196,18 @@ func (simulated) Forget(*client.Rank)                                {}
 func (simulated) StopRank(r *client.Rank, _ time.Duration, _ string) { r.Exited(&musterv1.Exit{}) }
 func (simulated) SignalRank(*client.Rank, syscall.Signal)            {}
 func (simulated) WorldEnded(*musterv1.WorldEnded)                    {}
+
+// leaseWatcher is a simulated host that counts the grants which arrive after the end of the
+// previous one. A real host may have paused its ranks in such a gap, and cannot have otherwise.
+type leaseWatcher struct {
+	simulated
+	end    atomic.Pointer[time.Time] // of the last grant
+	lapses *atomic.Int64
+}
+
+func (w *leaseWatcher) RenewLease(g client.Grant) {
+	if end := w.end.Swap(&g.End); end != nil && end.Before(time.Now()) {
+		w.lapses.Add(1)
+	}
+}
+func (*leaseWatcher) KillRank(*client.Rank, string) {}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -26,6 +27,7 @@ type stormConfig struct {
 	busy, slots               int
 	interval, lease, election time.Duration
 	quiet, within             time.Duration
+	hangs                     bool
 }
 
 const (
@@ -44,6 +46,7 @@ func (cfg *stormConfig) flags() *flag.FlagSet {
 	f.DurationVar(&cfg.interval, "interval", 10*time.Second, "report interval")
 	f.DurationVar(&cfg.lease, "lease", 0, "lease of the hosts; 0 = 30s, and 2m for more than 32,768")
 	f.DurationVar(&cfg.election, "election-timeout", 2*time.Second, "election timeout; long, as the hosts share this machine")
+	f.BoolVar(&cfg.hangs, "hang", false, "freeze the leader instead of killing it, so that it is silent as behind a cut")
 	f.DurationVar(&cfg.quiet, "quiet", 5*time.Second, "how long the pool is measured before the kill")
 	f.DurationVar(&cfg.within, "within", 10*time.Minute, "time limit for each pool")
 	return f
@@ -87,14 +90,14 @@ type stormResult struct {
 	cost             stormCost     // from the kill until all hosts are back
 }
 
-// run measures each pool in a new cluster. It fails if a healthy host expires.
+// run measures each pool in a new cluster. It fails if a healthy host expires or could pause.
 func (cfg *stormConfig) run(ctx context.Context) error {
 	pools, err := parsePools(cfg.pools)
 	if err != nil {
 		return err
 	}
 	rows := [][]string{{"HOSTS", "CONNECTIONS", "CORES", "LEADER MiB", "FOLLOWER MiB", "NEXT LEADER MiB", "ALL BACK s", "DEAD HOST LOST s",
-		"ELECTIONS", "FALSE EXPIRIES", "CALLS/HOST", "HANDSHAKES/HOST", "HOSTS CPU s", "SERVERS CPU s"}}
+		"ELECTIONS", "FALSE EXPIRIES", "FALSE PAUSES", "CALLS/HOST", "HANDSHAKES/HOST", "HOSTS CPU s", "SERVERS CPU s"}}
 	var failed error
 	for _, pool := range pools {
 		var r stormResult
@@ -106,13 +109,13 @@ func (cfg *stormConfig) run(ctx context.Context) error {
 			rows = append(rows, []string{
 				fmt.Sprint(pool.hosts), fmt.Sprint(pool.clients), rig.Number(r.cores), rig.Number(r.leader / (1 << 20)),
 				rig.Number(r.follower / (1 << 20)), rig.Number(r.successor / (1 << 20)), rig.Number(r.back.Seconds()),
-				rig.Number(r.doomed.Seconds()), fmt.Sprint(r.elections), fmt.Sprint(r.expired),
+				rig.Number(r.doomed.Seconds()), fmt.Sprint(r.elections), fmt.Sprint(r.expired), fmt.Sprint(r.cost.lapses),
 				fmt.Sprintf("%.2f", r.cost.calls/float64(pool.hosts)), fmt.Sprintf("%.2f", r.cost.handshakes/float64(pool.hosts)),
 				rig.Number(r.cost.hostsCPU), rig.Number(r.cost.serversCPU),
 			})
 		}
-		if err == nil && r.expired > 0 {
-			err = fmt.Errorf("%d healthy hosts have expired", r.expired)
+		if err == nil && (r.expired > 0 || r.cost.lapses > 0) {
+			err = fmt.Errorf("%d healthy hosts have expired, and %d could have paused their ranks", r.expired, r.cost.lapses)
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("pool of %d hosts: %w", pool.hosts, err))
@@ -165,7 +168,7 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 
 	s.logf("the leader is killed; it had %.0f MiB, and the servers used %.2f cores", r.leader/(1<<20), r.cores)
 	killed := time.Now()
-	if err := errors.Join(leader.Process.Kill(), doomed.Close()); err != nil {
+	if err := errors.Join(cfg.fail(leader), doomed.Close()); err != nil {
 		return r, err
 	}
 	dead := time.Now() // later acknowledgements are those of another leader
@@ -199,6 +202,14 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 		r.elections = max(r.elections, uint64(metrics["muster_raft_term"])-firstTerm)
 	}
 	return r, nil
+}
+
+// fail kills or freezes a server.
+func (cfg *stormConfig) fail(server *cluster.Server) error {
+	if cfg.hangs {
+		return server.Process.Signal(syscall.SIGSTOP)
+	}
+	return server.Process.Kill()
 }
 
 // fill adds the hosts, and starts their ranks. doomedHost is the last host, and runs nothing.

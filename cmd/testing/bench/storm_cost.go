@@ -17,11 +17,15 @@ var hostCalls = regexp.MustCompile(`^muster_grpc_requests_total\{.*\b(FindLeader
 type stormCost struct {
 	at                   time.Time
 	calls, handshakes    float64
+	lapses               int64   // of the leases of hosts
 	hostsCPU, serversCPU float64 // seconds
 }
 
 func (c stormCost) since(b stormCost) stormCost {
-	return stormCost{c.at, c.calls - b.calls, c.handshakes - b.handshakes, c.hostsCPU - b.hostsCPU, c.serversCPU - b.serversCPU}
+	return stormCost{
+		at: c.at, calls: c.calls - b.calls, handshakes: c.handshakes - b.handshakes, lapses: c.lapses - b.lapses,
+		hostsCPU: c.hostsCPU - b.hostsCPU, serversCPU: c.serversCPU - b.serversCPU,
+	}
 }
 
 // costAt waits until each host has reported after a time, and returns the work up to then.
@@ -32,6 +36,7 @@ func (s *storm) costAt(ctx context.Context, after time.Time, victim *cluster.Ser
 	c.at = time.Now()
 	for _, rack := range s.racks {
 		c.handshakes += float64(rack.used.Handshakes)
+		c.lapses += rack.used.Lapses
 		c.hostsCPU += rack.used.CPU.Seconds()
 	}
 	for _, server := range s.c.Servers {

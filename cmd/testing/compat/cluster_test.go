@@ -1,6 +1,8 @@
 package compat
 
 import (
+	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -44,9 +46,11 @@ func (c *site) startServer(i int) {
 	c.servers[i] = c.start(c.planned[i].Name, "", c.planned[i].Args()...)
 }
 
-// startHost starts an agent with three slots and devices, and waits until it has joined.
+// startHost starts an agent with three slots and devices, and waits until it has joined. It has
+// the flags that the upgrade steps of v1.7.0 give for the earlier defaults.
 func (c *site) startHost(name string) *local.Process {
-	agent := c.start(name, "host --slots 3 --devices 0,1,2 --cpus 6 --advertise 127.0.0.1", "--machine", name, "--state-dir", c.path(name))
+	agent := c.start(name, "host --slots 3 --devices 0,1,2 --cpus 6 --advertise 127.0.0.1 --one-gpu-list=false",
+		"--user", fmt.Sprint(os.Getuid()), "--machine", name, "--state-dir", c.path(name))
 	c.await("hosts", name)
 	return agent
 }

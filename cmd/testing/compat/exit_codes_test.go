@@ -61,7 +61,7 @@ func observeExitCodes(t *testing.T, p product, _ []string) surface {
 	found.add("run: the world is stopped: %d", exitCode(t, stopped))
 
 	drained := job("drained")
-	c.must("drain --grace 1s", field(t, c.must("hosts -o json"), "hosts", "name"))
+	c.must("drain --by 0s --grace 1s", field(t, c.must("hosts -o json"), "hosts", "name"))
 	found.add("run: a machine is at fault: %d", exitCode(t, drained))
 	addExitCodesOfJobs(found, c)
 	addExitCodesOfGPUs(found, c)
@@ -117,7 +117,7 @@ func addExitCodesOfJobs(found surface, c *site) {
 	exits("exec: the program is not found", "exec lost -- ./absent")
 	exits("exec: the world does not exist", "exec absent -- true")
 	command := attend("command", "exec lost")
-	c.must("drain pool --grace 1s")
+	c.must("drain pool --by 0s --grace 1s")
 	found.add("exec: the command is cut off: %d", exitCode(c.t, command))
 	found.add("submit --wait: a machine is at fault: %d", exitCode(c.t, lost))
 }

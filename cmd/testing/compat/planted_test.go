@@ -66,7 +66,7 @@ var plants = map[string]plant{
 		"options":  `^(setting promote-after|config key promote-after|server variable MUSTER_PROMOTE_AFTER)$`,
 	}},
 	"a flag of stats":     {".go", `(&s\.last, )"last"`, `$1"planted"`, by("commands", `^muster stats: --last duration$`)},
-	"an option of Pyxis":  {".go", ` container-writable `, ` `, by("commands", `^muster (salloc|sbatch|srun): --container-writable bool$`)},
+	"an option of Pyxis":  {".go", ` no-container-remap-root `, ` `, by("commands", `^muster (salloc|sbatch|srun): --no-container-remap-root bool$`)},
 	"an option of salloc": {".go", `(wait-all-nodes=) no-bell`, `$1`, by("commands", `^muster salloc: --no-bell bool$`)},
 	"a flag for pinning":  {".go", `"pin-cpus"`, `"planted-cpus"`, by("commands", `^muster host: --pin-cpus bool$`)},
 	"the rate of mail": {".go", `"mail-rate"`, `"planted-rate"`, map[string]string{

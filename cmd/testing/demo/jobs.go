@@ -213,7 +213,7 @@ func (d *demo) killAgent(ctx context.Context) error {
 		return errors.New("a program has ended with the agent of its machine")
 	}
 	d.say("the agent of machine-b was killed and started again; its 2 ranks and their daemons have not noticed")
-	if err := d.command(ctx, "drain", "machine-b", "--grace", "1s", "--reason", "it gets a new disk"); err != nil {
+	if err := d.command(ctx, "drain", "machine-b", "--yes", "--grace", "1s", "--reason", "it gets a new disk"); err != nil {
 		return err
 	}
 	if err := d.Await(ctx, "the end of all processes", func(context.Context) (bool, error) {

@@ -56,7 +56,7 @@ func New(t testing.TB, gpus int) *Machine {
 			"index": strconv.Itoa(i), "uuid": UUID(i), "pci.bus_id": "0000" + strings.ToUpper(Address(i)) + ".0", "name": "NVIDIA H100 PCIe",
 			"utilization.gpu": "0", "memory.used": "0", "memory.total": "81920", "ecc.errors.uncorrected.volatile.total": "0",
 			"remapped_rows.pending": "No", "remapped_rows.failure": "No", "gpu_recovery_action": "None", "listed": "",
-			"mig.mode.current": "Disabled", "fabric.state": "[N/A]", "fabric.status": "[N/A]",
+			"mig.mode.current": "Disabled", "fabric.state": "[N/A]", "fabric.status": "[N/A]", "display_active": "Disabled",
 		} {
 			m.create(fmt.Sprintf("gpu/%d/%s", i, field), value)
 		}

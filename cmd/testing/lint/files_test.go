@@ -29,6 +29,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "host/statedir/removal.go":        1, // a directory that is being deleted
 		in + "host/uploads/store.go":           2, // the note of a copy, which is valid only in this boot; a deleted copy
 		in + "host/statedir/shared.go":         1, // the user of a program, which ends with its machine
+		in + "host/statedir/lease.go":          1, // the page of the keepers, which ends with its machine
 		in + "host/images/files.go":            1, // an evicted image, whose note is durably gone
 		in + "host/images/local.go":            1, // the files of a container, which ends with its machine
 		in + "host/logins/socket.go":           1, // a socket, which ends with its machine

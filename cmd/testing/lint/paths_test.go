@@ -36,7 +36,7 @@ var pathCalls = map[string]int{
 	"images/blobs": 4, "images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 4,
 	"collectives/watch": 4, "cores/topology": 2, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,
-	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
+	"keeper/keeper_requests": 1, "keeper/keeper_shell": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
 	"keeper/output/ending": 5, "keeper/output/log": 6, "keeper/output/times": 2,
 
 	// Files of the kernel. No link of a user's process is followed, and proc.Read reads

@@ -509,25 +509,31 @@ class Client:
 
     def drain(
         self, host: str, *, reason: str = "", grace: Span = DEFAULT_GRACE, by: Span | None = None, backfill: bool = False,
+        stop_all: bool = False,
     ) -> api.ScheduleHostResponse:
-        """Cordon a host, and stop or move the ranks that run there. With by, such as "4h", they have that long to finish or save.
+        """Cordon a host, and move the jobs that have restart. The others run to their end, unless stop_all is true.
 
-        With backfill, the host still starts jobs that end before then.
+        With by, such as "4h", all jobs have that long to finish or save, and are then stopped. With backfill, the host still starts
+        jobs that end before then. The call returns at once, and its awaited_worlds names the jobs that go on.
         """
         by_ns = limit_ns("by", by)
         if backfill and by is None:
             raise ValueError("cannot drain the host: backfill needs a deadline; give by, such as '48h'")
         if by is not None and not by_ns:  # a server would drain at once
             raise ValueError("cannot drain the host: by cannot be 'never'; give a duration, or cordon the host")
-        return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace, by_ns=by_ns, backfill=backfill)
+        return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace, by_ns=by_ns, backfill=backfill, stop_all=stop_all)
 
     def uncordon(self, host: str, *, gpus: Sequence[int | str] | None = None) -> api.ScheduleHostResponse:
         """Resume scheduling on a host, or return some of its GPUs to service after a cordon or a fault."""
         return self._schedule(host, api.Scheduling.STATE_UNSPECIFIED, gpus=gpus)
 
+    def remove_host(self, host: str) -> api.ScheduleHostResponse:
+        """Remove a host that has left or is lost from the pool, along with its cordon."""
+        return self.call(api.ScheduleHostRequest(host=text("host", host), remove=True))
+
     def _schedule(
         self, host: str, state: int, reason: str = "", grace: Span = DEFAULT_GRACE, *, gpus: Sequence[int | str] | None = None,
-        by_ns: int = 0, backfill: bool = False,
+        by_ns: int = 0, backfill: bool = False, stop_all: bool = False,
     ) -> api.ScheduleHostResponse:
         if isinstance(gpus, (str, bytes, int)):
             raise TypeError("cannot change the host: gpus is a single value; give a list, such as [3]")
@@ -536,6 +542,7 @@ class Client:
             raise ValueError("cannot change the host: gpus is empty; name a GPU, or give None for the whole host")
         request = api.ScheduleHostRequest(
             host=host, state=state, reason=reason, proc_timeout_ns=grace_ns(grace), gpus=names, by_ns=by_ns, backfill=backfill,
+            stop_all=stop_all,
         )
         return self.call(request)
 

@@ -27,12 +27,14 @@ _EXIT_USAGE = 2
 _MOUNT = re.compile(r"(?P<source>[^:]+)(:(?P<target>/[^:]*))?(:(?P<mode>ro|rw))?")
 
 
-def to_image(given: StrPath | None, mounts: Mounts | None) -> api.Image | None:
+def to_image(given: StrPath | None, mounts: Mounts | None, writable: bool = False) -> api.Image | None:
     """Return an image without its digest."""
     items = mount_items(mounts)
     if given is None:
         if items:
             raise ValueError("cannot use mounts: they need an image; without an image, the program sees all of the host's files")
+        if writable:
+            raise ValueError("cannot use writable: it needs an image")
         return None
     name = local_path(text("image", given).strip())
     if not name:
@@ -42,7 +44,7 @@ def to_image(given: StrPath | None, mounts: Mounts | None) -> api.Image | None:
     kept: list[api.Mount] = []
     for mount in map(_to_mount, items):  # the last one for a target counts, so that a role can override a default
         kept = [other for other in kept if _target(other) != _target(mount)] + [mount]
-    return api.Image(name=name, mounts=kept)
+    return api.Image(name=name, mounts=kept, writable=writable)
 
 
 def mount_items(given: Mounts | None) -> list[StrPath]:

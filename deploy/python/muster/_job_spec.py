@@ -153,7 +153,7 @@ def _over(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, A
         restarts_job = values.get("on_failure", defaults.get("on_failure")) == "restart-job"
         dropped |= {key for key in _OF_RESTART if key in ("standby", "requeue") or not restarts_job}
     if values.get("image", "") is None:
-        dropped.add("mounts")
+        dropped |= {"mounts", "writable"}
     merged = {key: value for key, value in defaults.items() if key not in dropped} | dict(values)
     for key in values.keys() & defaults.keys():
         if isinstance(values[key], Mapping) and isinstance(defaults[key], Mapping) and key in (*_PAIRS, *_NAMES):

@@ -32,6 +32,7 @@ class MoreSettings(TypedDict, total=False):
     open: bool
     image: StrPath | None
     mounts: Mounts | None
+    writable: bool
     distinct_hosts: bool
     whole_hosts: bool
     hosts: Iterable[str] | str | None
@@ -309,7 +310,7 @@ def _shape(settings: WorldSettings) -> api.Shape:
 
 def _program(command: Sequence[StrPath], settings: WorldSettings) -> api.Exec | None:
     program = to_exec(command, settings.get("env"), _secrets(settings.get("secret_env") or {}), settings.get("cwd") or "")
-    if (image := to_image(settings.get("image"), settings.get("mounts"))) is not None:
+    if (image := to_image(settings.get("image"), settings.get("mounts"), bool(settings.get("writable")))) is not None:
         program.image.CopyFrom(image)
     elif not command:
         _refuse_any({keyword: value or None for keyword, value in settings.items()}, _OF_COMMAND, "needs a program; give a command")

@@ -248,7 +248,9 @@ class Refusal(Message):
     leader: LeaderHint
     final: b.bool
     detail: Detail
-    def __init__(_self, *, reason: b.int | None = ..., message: b.str | None = ..., field: b.str | None = ..., number: b.int | None = ..., leader: LeaderHint | None = ..., final: b.bool | None = ..., detail: Detail | None = ...) -> None: ...
+    original_cluster_id: b.str
+    is_leaderless: b.bool
+    def __init__(_self, *, reason: b.int | None = ..., message: b.str | None = ..., field: b.str | None = ..., number: b.int | None = ..., leader: LeaderHint | None = ..., final: b.bool | None = ..., detail: Detail | None = ..., original_cluster_id: b.str | None = ..., is_leaderless: b.bool | None = ...) -> None: ...
 
 class Detail(Message):
     Code: _Enum
@@ -265,6 +267,8 @@ class Detail(Message):
     CODE_STALLED: b.int
     CODE_FRESH_TIME: b.int
     CODE_ALL_STARTED: b.int
+    CODE_NEVER_KNOWN: b.int
+    CODE_AWAITS_RESTORE: b.int
     code: b.int
     args: t.MutableSequence[b.str]
     def __init__(_self, *, code: b.int | None = ..., args: t.Iterable[b.str] | None = ...) -> None: ...
@@ -369,7 +373,8 @@ class Image(Message):
     name: b.str
     digest: b.str
     mounts: t.MutableSequence[Mount]
-    def __init__(_self, *, name: b.str | None = ..., digest: b.str | None = ..., mounts: t.Iterable[Mount] | None = ...) -> None: ...
+    writable: b.bool
+    def __init__(_self, *, name: b.str | None = ..., digest: b.str | None = ..., mounts: t.Iterable[Mount] | None = ..., writable: b.bool | None = ...) -> None: ...
 
 class Mount(Message):
     source: b.str
@@ -642,7 +647,8 @@ class Hold(Message):
     kind: b.int
     reason: b.str
     holder: b.str
-    def __init__(_self, *, kind: b.int | None = ..., reason: b.str | None = ..., holder: b.str | None = ...) -> None: ...
+    by_restore: b.bool
+    def __init__(_self, *, kind: b.int | None = ..., reason: b.str | None = ..., holder: b.str | None = ..., by_restore: b.bool | None = ...) -> None: ...
 
 class Deferral(Message):
     hold: Hold
@@ -1504,7 +1510,9 @@ class FindLeaderRequest(Request[FindLeaderResponse]):
 class FindLeaderResponse(Message):
     leader: LeaderHint
     machine_version: b.int
-    def __init__(_self, *, leader: LeaderHint | None = ..., machine_version: b.int | None = ...) -> None: ...
+    is_leaderless: b.bool
+    original_cluster_id: b.str
+    def __init__(_self, *, leader: LeaderHint | None = ..., machine_version: b.int | None = ..., is_leaderless: b.bool | None = ..., original_cluster_id: b.str | None = ...) -> None: ...
 
 class StatusRequest(Request[StatusResponse]):
     local: b.bool
@@ -1602,7 +1610,8 @@ class PoolStatus(Message):
     waiting_worlds: b.int
     gpus: b.int
     used_gpus: b.int
-    def __init__(_self, *, open: b.int | None = ..., cordoned: b.int | None = ..., draining: b.int | None = ..., lost: b.int | None = ..., slots: b.int | None = ..., used_slots: b.int | None = ..., waiting_worlds: b.int | None = ..., gpus: b.int | None = ..., used_gpus: b.int | None = ...) -> None: ...
+    left: b.int
+    def __init__(_self, *, open: b.int | None = ..., cordoned: b.int | None = ..., draining: b.int | None = ..., lost: b.int | None = ..., slots: b.int | None = ..., used_slots: b.int | None = ..., waiting_worlds: b.int | None = ..., gpus: b.int | None = ..., used_gpus: b.int | None = ..., left: b.int | None = ...) -> None: ...
 
 class Brake(Message):
     State: _Enum
@@ -1635,7 +1644,8 @@ class SetResponse(Message):
 
 class ReleaseAlarmRequest(Request[ReleaseAlarmResponse]):
     meta: RequestMeta
-    def __init__(_self, *, meta: RequestMeta | None = ...) -> None: ...
+    new_cluster: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., new_cluster: b.bool | None = ...) -> None: ...
 
 class ReleaseAlarmResponse(Message):
     brake: Brake
@@ -1666,7 +1676,10 @@ class RestoreStateResponse(Message):
     identity_names: t.MutableSequence[b.str]
     missing_uploads: b.int
     missing_upload_worlds: t.MutableSequence[b.str]
-    def __init__(_self, *, number: b.int | None = ..., worlds: b.int | None = ..., procs: b.int | None = ..., identities: b.int | None = ..., identity_names: t.Iterable[b.str] | None = ..., missing_uploads: b.int | None = ..., missing_upload_worlds: t.Iterable[b.str] | None = ...) -> None: ...
+    ended: b.int
+    held: b.int
+    unconfirmed: b.int
+    def __init__(_self, *, number: b.int | None = ..., worlds: b.int | None = ..., procs: b.int | None = ..., identities: b.int | None = ..., identity_names: t.Iterable[b.str] | None = ..., missing_uploads: b.int | None = ..., missing_upload_worlds: t.Iterable[b.str] | None = ..., ended: b.int | None = ..., held: b.int | None = ..., unconfirmed: b.int | None = ...) -> None: ...
 
 class RejoinNodeRequest(Request[RejoinNodeResponse]):
     node: b.str
@@ -2459,7 +2472,8 @@ class Scheduling(Message):
     backfill: b.bool
     is_out_of_service: b.bool
     cordon: Scheduling.Cordon
-    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ..., drain_by_ns: b.int | None = ..., drain_grace_ns: b.int | None = ..., backfill: b.bool | None = ..., is_out_of_service: b.bool | None = ..., cordon: Scheduling.Cordon | None = ...) -> None: ...
+    waits: b.bool
+    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ..., drain_by_ns: b.int | None = ..., drain_grace_ns: b.int | None = ..., backfill: b.bool | None = ..., is_out_of_service: b.bool | None = ..., cordon: Scheduling.Cordon | None = ..., waits: b.bool | None = ...) -> None: ...
 
 class HostRecord(Message):
     number: b.int
@@ -2476,7 +2490,10 @@ class HostRecord(Message):
     awaits_gpu_report: b.bool
     slow_jobs: t.MutableSequence[SlowJob]
     expected_gpus: b.int
-    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ..., awaits_gpu_report: b.bool | None = ..., slow_jobs: t.Iterable[SlowJob] | None = ..., expected_gpus: b.int | None = ...) -> None: ...
+    pauses_since: b.int
+    extension: b.int
+    former_lease_end_ns: b.int
+    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ..., awaits_gpu_report: b.bool | None = ..., slow_jobs: t.Iterable[SlowJob] | None = ..., expected_gpus: b.int | None = ..., pauses_since: b.int | None = ..., extension: b.int | None = ..., former_lease_end_ns: b.int | None = ...) -> None: ...
 
 class GPUState(Message):
     gpu: GPU
@@ -2565,7 +2582,8 @@ class HostView(Message):
     expected_gpus: b.int
     timeouts: Timeouts
     follows_settings: b.bool
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ..., measured_memory_bytes: b.int | None = ..., expected_gpus: b.int | None = ..., timeouts: Timeouts | None = ..., follows_settings: b.bool | None = ...) -> None: ...
+    no_fence: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ..., measured_memory_bytes: b.int | None = ..., expected_gpus: b.int | None = ..., timeouts: Timeouts | None = ..., follows_settings: b.bool | None = ..., no_fence: b.str | None = ...) -> None: ...
 
 class HostedPlace(Message):
     DrainEffect: _Enum
@@ -2580,7 +2598,8 @@ class HostedPlace(Message):
     drain_effect: b.int
     redacted: b.bool
     job_generation: b.int
-    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., owner: b.str | None = ..., drain_effect: b.int | None = ..., redacted: b.bool | None = ..., job_generation: b.int | None = ...) -> None: ...
+    delays_drain: b.bool
+    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., owner: b.str | None = ..., drain_effect: b.int | None = ..., redacted: b.bool | None = ..., job_generation: b.int | None = ..., delays_drain: b.bool | None = ...) -> None: ...
 
 class ScheduleHostRequest(Request[ScheduleHostResponse]):
     meta: RequestMeta
@@ -2592,7 +2611,10 @@ class ScheduleHostRequest(Request[ScheduleHostResponse]):
     by_ns: b.int
     backfill: b.bool
     hosts: t.MutableSequence[b.str]
-    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ..., by_ns: b.int | None = ..., backfill: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ...) -> None: ...
+    is_off: b.bool
+    stop_all: b.bool
+    remove: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ..., by_ns: b.int | None = ..., backfill: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ..., is_off: b.bool | None = ..., stop_all: b.bool | None = ..., remove: b.bool | None = ...) -> None: ...
 
 class ScheduleHostResponse(Message):
     scheduling: Scheduling
@@ -2601,7 +2623,8 @@ class ScheduleHostResponse(Message):
     number: b.int
     drain_in_ns: b.int
     hosts: t.MutableSequence[ScheduleHostResponse]
-    def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ..., drain_in_ns: b.int | None = ..., hosts: t.Iterable[ScheduleHostResponse] | None = ...) -> None: ...
+    awaited_worlds: t.MutableSequence[b.str]
+    def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ..., drain_in_ns: b.int | None = ..., hosts: t.Iterable[ScheduleHostResponse] | None = ..., awaited_worlds: t.Iterable[b.str] | None = ...) -> None: ...
 
 class Survivor(Message):
     world: b.str
@@ -2780,7 +2803,8 @@ class Verdict(Message):
     held_order: b.int
     within_ns: b.int
     vacated: Verdict.Vacated
-    def __init__(_self, *, proc: ProcRef | None = ..., kind: b.int | None = ..., status: b.int | None = ..., held_order: b.int | None = ..., within_ns: b.int | None = ..., vacated: Verdict.Vacated | None = ...) -> None: ...
+    replaced: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., kind: b.int | None = ..., status: b.int | None = ..., held_order: b.int | None = ..., within_ns: b.int | None = ..., vacated: Verdict.Vacated | None = ..., replaced: b.bool | None = ...) -> None: ...
 
 class Order(Message):
     id: b.int
@@ -2791,6 +2815,10 @@ class Order(Message):
     def __init__(_self, *, id: b.int | None = ..., proc: ProcRef | None = ..., stop: StopOrder | None = ..., spawn: SpawnOrder | None = ..., stop_rank: StopRankOrder | None = ...) -> None: ...
 
 class SpawnOrder(Message):
+    class Pause(Message):
+        after_ns: b.int
+        only_unconfirmed: b.bool
+        def __init__(_self, *, after_ns: b.int | None = ..., only_unconfirmed: b.bool | None = ...) -> None: ...
     proc: ProcRef
     generation: b.int
     exec: Exec
@@ -2829,7 +2857,11 @@ class SpawnOrder(Message):
     time_left_ns: b.int
     accepts_late_host: b.bool
     misses_gpus: b.bool
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ..., accepts_late_host: b.bool | None = ..., misses_gpus: b.bool | None = ...) -> None: ...
+    pause: SpawnOrder.Pause
+    place_kept_ns: b.int
+    protects_images: b.bool
+    from_stranger: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ..., accepts_late_host: b.bool | None = ..., misses_gpus: b.bool | None = ..., pause: SpawnOrder.Pause | None = ..., place_kept_ns: b.int | None = ..., protects_images: b.bool | None = ..., from_stranger: b.bool | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef
@@ -2845,7 +2877,8 @@ class Started(Message):
     order: b.int
     capped: Ulimits
     log_file_error: b.str
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., capped: Ulimits | None = ..., log_file_error: b.str | None = ...) -> None: ...
+    paused_ns: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., capped: Ulimits | None = ..., log_file_error: b.str | None = ..., paused_ns: b.int | None = ...) -> None: ...
 
 class Exited(Message):
     proc: ProcRef
@@ -2965,7 +2998,8 @@ class HelloMember(Message):
     milli_cpus: b.int
     memory_bytes: b.int
     survivors: t.MutableSequence[Survivor]
-    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ..., unwell: b.str | None = ..., address: b.str | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., survivors: t.Iterable[Survivor] | None = ...) -> None: ...
+    ended_extension: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ..., unwell: b.str | None = ..., address: b.str | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., survivors: t.Iterable[Survivor] | None = ..., ended_extension: b.int | None = ...) -> None: ...
 
 class WorldEnded(Message):
     world: b.str
@@ -3054,7 +3088,8 @@ class HostUsage(Message):
     no_limits: b.str
     pulls: t.MutableSequence[HostUsage.Pull]
     no_images: b.str
-    def __init__(_self, *, worlds: t.Iterable[HostUsage.World] | None = ..., no_limits: b.str | None = ..., pulls: t.Iterable[HostUsage.Pull] | None = ..., no_images: b.str | None = ...) -> None: ...
+    no_fence: b.str
+    def __init__(_self, *, worlds: t.Iterable[HostUsage.World] | None = ..., no_limits: b.str | None = ..., pulls: t.Iterable[HostUsage.Pull] | None = ..., no_images: b.str | None = ..., no_fence: b.str | None = ...) -> None: ...
 
 class SessionResponse(Message):
     welcome: Welcome
@@ -3096,11 +3131,17 @@ class Welcome(Message):
     servers: t.MutableSequence[b.str]
     machine_version: b.int
     settings: MemberSettings
-    def __init__(_self, *, epoch: b.int | None = ..., raft_term: b.int | None = ..., number: b.int | None = ..., node: b.str | None = ..., servers: t.Iterable[b.str] | None = ..., machine_version: b.int | None = ..., settings: MemberSettings | None = ...) -> None: ...
+    confirms_runs: b.bool
+    def __init__(_self, *, epoch: b.int | None = ..., raft_term: b.int | None = ..., number: b.int | None = ..., node: b.str | None = ..., servers: t.Iterable[b.str] | None = ..., machine_version: b.int | None = ..., settings: MemberSettings | None = ..., confirms_runs: b.bool | None = ...) -> None: ...
 
 class MemberSettings(Message):
     orphan_ns: b.int
-    def __init__(_self, *, orphan_ns: b.int | None = ...) -> None: ...
+    voters: t.MutableSequence[b.str]
+    leader_timeout_ns: b.int
+    cluster_id: b.str
+    extension: b.int
+    extension_ns: b.int
+    def __init__(_self, *, orphan_ns: b.int | None = ..., voters: t.Iterable[b.str] | None = ..., leader_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., extension: b.int | None = ..., extension_ns: b.int | None = ...) -> None: ...
 
 class TimelineRequest(Message):
     span_ns: b.int
@@ -3246,6 +3287,8 @@ class DeferRequest(Request[DeferResponse]):
         def __init__(_self) -> None: ...
     class DropDependencies(Message):
         def __init__(_self) -> None: ...
+    class ReleaseRestored(Message):
+        def __init__(_self) -> None: ...
     meta: RequestMeta
     name: b.str
     generation: b.int
@@ -3254,14 +3297,17 @@ class DeferRequest(Request[DeferResponse]):
     release: DeferRequest.Release
     begin_unix_ms: b.int
     drop_dependencies: DeferRequest.DropDependencies
-    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., generation: b.int | None = ..., tasks: t.Iterable[b.int] | None = ..., hold: Hold | None = ..., release: DeferRequest.Release | None = ..., begin_unix_ms: b.int | None = ..., drop_dependencies: DeferRequest.DropDependencies | None = ...) -> None: ...
+    release_restored: DeferRequest.ReleaseRestored
+    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., generation: b.int | None = ..., tasks: t.Iterable[b.int] | None = ..., hold: Hold | None = ..., release: DeferRequest.Release | None = ..., begin_unix_ms: b.int | None = ..., drop_dependencies: DeferRequest.DropDependencies | None = ..., release_restored: DeferRequest.ReleaseRestored | None = ...) -> None: ...
 
 class DeferResponse(Message):
     changed: b.bool
     running: b.int
     kept: b.int
     number: b.int
-    def __init__(_self, *, changed: b.bool | None = ..., running: b.int | None = ..., kept: b.int | None = ..., number: b.int | None = ...) -> None: ...
+    released: b.int
+    unconfirmed: b.int
+    def __init__(_self, *, changed: b.bool | None = ..., running: b.int | None = ..., kept: b.int | None = ..., number: b.int | None = ..., released: b.int | None = ..., unconfirmed: b.int | None = ...) -> None: ...
 
 class QueueRequest(Request[QueueResponse]):
     page_size: b.int

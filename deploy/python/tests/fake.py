@@ -22,7 +22,7 @@ class Server(grpc.GenericRpcHandler):
         self.test = test
         self.upserts: list[api.UpsertWorldRequest] = []
         self.answers = {
-            "FindLeader": lambda *_: api.FindLeaderResponse(machine_version=7),
+            "FindLeader": lambda *_: api.FindLeaderResponse(machine_version=8),
             "Status": lambda *_: api.StatusResponse(nodes=[api.NodeStatus(security=api.Security(secured=True))]),
             "View": lambda *_: api.ViewResponse(number=1),
             "FindJob": lambda request, _: api.FindJobResponse(job=api.JobSummary(job=request.name)),

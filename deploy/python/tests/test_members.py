@@ -170,7 +170,9 @@ while not muster.stopping():
         self.assertEqual([p.assignment.claimed for p in operator.procs("drained")], [False, True])
         eventually(lambda: operator.signal("drained", signal.SIGCONT).delivered == 2)
         self.addCleanup(operator.uncordon, "a")
-        operator.drain("a")
+        self.assertIn("drained", operator.drain("a").awaited_worlds)
+        self.assertIn("drained", operator.drain("a", stop_all=True).worlds)
+        self.assertRaisesRegex(muster.Error, "its agent is running", operator.remove_host, "a")
         operator.wait("drained", "ended", timeout=PATIENCE)
         self.assertEqual([Path(f"saved{rank}").read_text() for rank in (0, 1)], ["drained 2 hush False", "drained 2 hush True"])
 

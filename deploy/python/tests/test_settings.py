@@ -30,8 +30,8 @@ PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1 --whole-hosts --hosts b,a[08-10]x[1,3],b --avoid-hosts d,c": dict(
         whole_hosts=True, hosts="b,a[08-10]x[1,3],b", avoid_hosts=["d", "c"]
     ),
-    f"--procs 1 --image {IMAGE} --mount /old:/in --mount /a=1/:/in/:ro --mount ../b:rw --mount ~/c:ro --mount /d:/d": dict(
-        image=IMAGE, mounts=["/old:/in", "/a=1/:/in/:ro", "../b:rw", "~/c:ro", "/d:/d"]
+    f"--procs 1 --image {IMAGE} --mount /old:/in --mount /a=1/:/in/:ro --mount ../b:rw --mount ~/c:ro --mount /d:/d --writable": dict(
+        image=IMAGE, mounts=["/old:/in", "/a=1/:/in/:ro", "../b:rw", "~/c:ro", "/d:/d"], writable=True
     ),
     "--procs 1 --mpi": dict(mpi=True),
     "--procs 1 --mpi=false": dict(mpi=False),

@@ -503,8 +503,14 @@ type FindLeaderResponse struct {
 	Leader *LeaderHint `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
 	// The version of the rules in the state of this node. Nodes that only know version 1 send 0.
 	MachineVersion uint32 `protobuf:"varint,2,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The node neither leads nor follows a leader. Unlike an absent `leader`, this excludes a leader
+	// that is not ready for requests yet.
+	IsLeaderless bool `protobuf:"varint,800,opt,name=is_leaderless,json=isLeaderless,proto3" json:"is_leaderless,omitempty"`
+	// The id of the node's cluster. It is empty if the cluster has been restored or declared new, and
+	// so may start the ranks of another one.
+	OriginalClusterId string `protobuf:"bytes,801,opt,name=original_cluster_id,json=originalClusterId,proto3" json:"original_cluster_id,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *FindLeaderResponse) Reset() {
@@ -549,6 +555,20 @@ func (x *FindLeaderResponse) GetMachineVersion() uint32 {
 		return x.MachineVersion
 	}
 	return 0
+}
+
+func (x *FindLeaderResponse) GetIsLeaderless() bool {
+	if x != nil {
+		return x.IsLeaderless
+	}
+	return false
+}
+
+func (x *FindLeaderResponse) GetOriginalClusterId() string {
+	if x != nil {
+		return x.OriginalClusterId
+	}
+	return ""
 }
 
 // StatusRequest asks for the status of the cluster.
@@ -1335,7 +1355,7 @@ type PoolStatus struct {
 	Cordoned uint32 `protobuf:"varint,2,opt,name=cordoned,proto3" json:"cordoned,omitempty"`
 	// Hosts that are drained.
 	Draining uint32 `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"`
-	// Hosts that have expired or could not be reached, or left while they were cordoned.
+	// Hosts that have expired or could not be reached.
 	Lost uint32 `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
 	// Slots of the open hosts that are not reserved for some worlds.
 	Slots uint64 `protobuf:"varint,5,opt,name=slots,proto3" json:"slots,omitempty"`
@@ -1346,7 +1366,9 @@ type PoolStatus struct {
 	// GPUs of the same hosts as `slots`.
 	Gpus uint64 `protobuf:"varint,8,opt,name=gpus,proto3" json:"gpus,omitempty"`
 	// Those of them that a world holds.
-	UsedGpus      uint64 `protobuf:"varint,9,opt,name=used_gpus,json=usedGpus,proto3" json:"used_gpus,omitempty"`
+	UsedGpus uint64 `protobuf:"varint,9,opt,name=used_gpus,json=usedGpus,proto3" json:"used_gpus,omitempty"`
+	// Hosts whose agent was stopped, and which the pool still remembers.
+	Left          uint32 `protobuf:"varint,820,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1440,6 +1462,13 @@ func (x *PoolStatus) GetGpus() uint64 {
 func (x *PoolStatus) GetUsedGpus() uint64 {
 	if x != nil {
 		return x.UsedGpus
+	}
+	return 0
+}
+
+func (x *PoolStatus) GetLeft() uint32 {
+	if x != nil {
+		return x.Left
 	}
 	return 0
 }
@@ -1721,7 +1750,10 @@ func (x *SetResponse) GetNumber() uint64 {
 type ReleaseAlarmRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required.
-	Meta          *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	Meta *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// Instead, declare that the cluster is new. It then admits the hosts that it has refused with
+	// CODE_NEVER_KNOWN, and ends their ranks.
+	NewCluster    bool `protobuf:"varint,840,opt,name=new_cluster,json=newCluster,proto3" json:"new_cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1761,6 +1793,13 @@ func (x *ReleaseAlarmRequest) GetMeta() *RequestMeta {
 		return x.Meta
 	}
 	return nil
+}
+
+func (x *ReleaseAlarmRequest) GetNewCluster() bool {
+	if x != nil {
+		return x.NewCluster
+	}
+	return false
 }
 
 // ReleaseAlarmResponse returns the brake after the request.
@@ -2009,8 +2048,14 @@ type RestoreStateResponse struct {
 	MissingUploads uint32 `protobuf:"varint,265,opt,name=missing_uploads,json=missingUploads,proto3" json:"missing_uploads,omitempty"`
 	// The first 20 of them, the living ones first.
 	MissingUploadWorlds []string `protobuf:"bytes,266,rep,name=missing_upload_worlds,json=missingUploadWorlds,proto3" json:"missing_upload_worlds,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Number of jobs that have ended since the backup, and stay ended.
+	Ended uint32 `protobuf:"varint,840,opt,name=ended,proto3" json:"ended,omitempty"`
+	// Number of jobs that the restore has held.
+	Held uint32 `protobuf:"varint,841,opt,name=held,proto3" json:"held,omitempty"`
+	// Number of jobs that go on if their hosts still run them. Otherwise they are held or fail.
+	Unconfirmed   uint32 `protobuf:"varint,842,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreStateResponse) Reset() {
@@ -2090,6 +2135,27 @@ func (x *RestoreStateResponse) GetMissingUploadWorlds() []string {
 		return x.MissingUploadWorlds
 	}
 	return nil
+}
+
+func (x *RestoreStateResponse) GetEnded() uint32 {
+	if x != nil {
+		return x.Ended
+	}
+	return 0
+}
+
+func (x *RestoreStateResponse) GetHeld() uint32 {
+	if x != nil {
+		return x.Held
+	}
+	return 0
+}
+
+func (x *RestoreStateResponse) GetUnconfirmed() uint32 {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return 0
 }
 
 // RejoinNodeRequest adds a node to the cluster again that has lost its data.
@@ -2892,10 +2958,12 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"visibility\x18\xe4\x05 \x01(\tR\n" +
 	"visibilityB\x0f\n" +
 	"\r_max_grace_ns\"\x13\n" +
-	"\x11FindLeaderRequest\"l\n" +
+	"\x11FindLeaderRequest\"\xc3\x01\n" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12'\n" +
-	"\x0fmachine_version\x18\x02 \x01(\rR\x0emachineVersion\"%\n" +
+	"\x0fmachine_version\x18\x02 \x01(\rR\x0emachineVersion\x12$\n" +
+	"\ris_leaderless\x18\xa0\x06 \x01(\bR\fisLeaderless\x12/\n" +
+	"\x13original_cluster_id\x18\xa1\x06 \x01(\tR\x11originalClusterId\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\"\xdc\x02\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
@@ -2975,7 +3043,7 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\trestoring\x18\f \x01(\bR\trestoring\x12&\n" +
 	"\x05brake\x18\r \x01(\v2\x10.muster.v1.BrakeR\x05brake\x12/\n" +
 	"\bsettings\x18\x0e \x01(\v2\x13.muster.v1.SettingsR\bsettings\x12)\n" +
-	"\x04pool\x18\x0f \x01(\v2\x15.muster.v1.PoolStatusR\x04pool\"\xf9\x01\n" +
+	"\x04pool\x18\x0f \x01(\v2\x15.muster.v1.PoolStatusR\x04pool\"\x8e\x02\n" +
 	"\n" +
 	"PoolStatus\x12\x12\n" +
 	"\x04open\x18\x01 \x01(\rR\x04open\x12\x1a\n" +
@@ -2987,7 +3055,8 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"used_slots\x18\x06 \x01(\x04R\tusedSlots\x12%\n" +
 	"\x0ewaiting_worlds\x18\a \x01(\rR\rwaitingWorlds\x12\x12\n" +
 	"\x04gpus\x18\b \x01(\x04R\x04gpus\x12\x1b\n" +
-	"\tused_gpus\x18\t \x01(\x04R\busedGpus\"\xe6\x01\n" +
+	"\tused_gpus\x18\t \x01(\x04R\busedGpus\x12\x13\n" +
+	"\x04left\x18\xb4\x06 \x01(\rR\x04left\"\xe6\x01\n" +
 	"\x05Brake\x12,\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x16.muster.v1.Brake.StateR\x05state\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
@@ -3009,9 +3078,11 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x04list\x18\xf0\x01 \x01(\tR\x04list\"V\n" +
 	"\vSetResponse\x12/\n" +
 	"\bsettings\x18\x01 \x01(\v2\x13.muster.v1.SettingsR\bsettings\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"A\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"c\n" +
 	"\x13ReleaseAlarmRequest\x12*\n" +
-	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\"V\n" +
+	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12 \n" +
+	"\vnew_cluster\x18\xc8\x06 \x01(\bR\n" +
+	"newCluster\"V\n" +
 	"\x14ReleaseAlarmResponse\x12&\n" +
 	"\x05brake\x18\x01 \x01(\v2\x10.muster.v1.BrakeR\x05brake\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"(\n" +
@@ -3024,7 +3095,7 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x13RestoreStateRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05adopt\x18\x02 \x01(\bR\x05adopt\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"\x82\x02\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"\xd1\x02\n" +
 	"\x14RestoreStateResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06worlds\x18\x02 \x01(\rR\x06worlds\x12\x14\n" +
@@ -3034,7 +3105,10 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"identities\x12%\n" +
 	"\x0eidentity_names\x18\x05 \x03(\tR\ridentityNames\x12(\n" +
 	"\x0fmissing_uploads\x18\x89\x02 \x01(\rR\x0emissingUploads\x123\n" +
-	"\x15missing_upload_worlds\x18\x8a\x02 \x03(\tR\x13missingUploadWorlds\"'\n" +
+	"\x15missing_upload_worlds\x18\x8a\x02 \x03(\tR\x13missingUploadWorlds\x12\x15\n" +
+	"\x05ended\x18\xc8\x06 \x01(\rR\x05ended\x12\x13\n" +
+	"\x04held\x18\xc9\x06 \x01(\rR\x04held\x12!\n" +
+	"\vunconfirmed\x18\xca\x06 \x01(\rR\vunconfirmed\"'\n" +
 	"\x11RejoinNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"]\n" +
 	"\x12RejoinNodeResponse\x12*\n" +

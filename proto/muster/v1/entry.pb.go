@@ -1697,7 +1697,10 @@ type Tick struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The leader was paused for so long that members may have left it. They get one grace to return,
 	// as after a change of leader.
-	Paused        bool `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"`
+	// The leader is about to stop, and leaves no majority. The pause deadlines of all living hosts
+	// move by 15 minutes.
+	Stopping      bool `protobuf:"varint,800,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1735,6 +1738,13 @@ func (*Tick) Descriptor() ([]byte, []int) {
 func (x *Tick) GetPaused() bool {
 	if x != nil {
 		return x.Paused
+	}
+	return false
+}
+
+func (x *Tick) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
 	}
 	return false
 }
@@ -2206,7 +2216,9 @@ type Due struct {
 	// Generations of worlds whose WorldRecord.stop_deadline_ns has passed.
 	WorldStops []uint64 `protobuf:"varint,620,rep,packed,name=world_stops,json=worldStops,proto3" json:"world_stops,omitempty"`
 	// Generations of worlds that may try their LateHosts again.
-	LateHosts     []uint64 `protobuf:"varint,700,rep,packed,name=late_hosts,json=lateHosts,proto3" json:"late_hosts,omitempty"`
+	LateHosts []uint64 `protobuf:"varint,700,rep,packed,name=late_hosts,json=lateHosts,proto3" json:"late_hosts,omitempty"`
+	// Generations of worlds whose Predecessors are paused by now.
+	Predecessors  []uint64 `protobuf:"varint,800,rep,packed,name=predecessors,proto3" json:"predecessors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2370,6 +2382,13 @@ func (x *Due) GetWorldStops() []uint64 {
 func (x *Due) GetLateHosts() []uint64 {
 	if x != nil {
 		return x.LateHosts
+	}
+	return nil
+}
+
+func (x *Due) GetPredecessors() []uint64 {
+	if x != nil {
+		return x.Predecessors
 	}
 	return nil
 }
@@ -2917,9 +2936,10 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x04node\x18\n" +
 	" \x01(\tR\x04node\";\n" +
 	"\vKeepArchive\x12,\n" +
-	"\aarchive\x18\x01 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\"\x1e\n" +
+	"\aarchive\x18\x01 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\";\n" +
 	"\x04Tick\x12\x16\n" +
-	"\x06paused\x18\x01 \x01(\bR\x06paused\"n\n" +
+	"\x06paused\x18\x01 \x01(\bR\x06paused\x12\x1b\n" +
+	"\bstopping\x18\xa0\x06 \x01(\bR\bstopping\"n\n" +
 	"\vReportBatch\x12.\n" +
 	"\x06groups\x18\x01 \x03(\v2\x16.muster.v1.ReportGroupR\x06groups\x12/\n" +
 	"\areports\x18\x02 \x03(\v2\x15.muster.v1.ProcReportR\areports\"P\n" +
@@ -2946,7 +2966,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +
 	"\x06silent\x18\x03 \x01(\rR\x06silent\"2\n" +
 	"\x06Expire\x12(\n" +
-	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xdd\x04\n" +
+	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\x82\x05\n" +
 	"\x03Due\x12-\n" +
 	"\x06starts\x18\x01 \x03(\v2\x15.muster.v1.WorldSinceR\x06starts\x123\n" +
 	"\tevictions\x18\x02 \x03(\v2\x15.muster.v1.WorldSinceR\tevictions\x12\x14\n" +
@@ -2972,7 +2992,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\vworld_stops\x18\xec\x04 \x03(\x04R\n" +
 	"worldStops\x12\x1e\n" +
 	"\n" +
-	"late_hosts\x18\xbc\x05 \x03(\x04R\tlateHosts\"G\n" +
+	"late_hosts\x18\xbc\x05 \x03(\x04R\tlateHosts\x12#\n" +
+	"\fpredecessors\x18\xa0\x06 \x03(\x04R\fpredecessors\"G\n" +
 	"\n" +
 	"WorldSince\x12\x1e\n" +
 	"\n" +

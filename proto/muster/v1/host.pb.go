@@ -29,7 +29,7 @@ const (
 	Scheduling_STATE_UNSPECIFIED Scheduling_State = 0
 	// Gets no new work. Its programs continue.
 	Scheduling_STATE_CORDONED Scheduling_State = 1
-	// Gets no new work, and the worlds that run there are stopped.
+	// Gets no new work, and the worlds that run there leave it. See `waits`.
 	Scheduling_STATE_DRAINING Scheduling_State = 2
 )
 
@@ -293,7 +293,8 @@ type Scheduling struct {
 	ForFailures bool `protobuf:"varint,6,opt,name=for_failures,json=forFailures,proto3" json:"for_failures,omitempty"`
 	// For a drain with a grace of its own: when that ends, in nanoseconds after since_ns.
 	GraceNs int64 `protobuf:"varint,370,opt,name=grace_ns,json=graceNs,proto3" json:"grace_ns,omitempty"`
-	// With STATE_CORDONED: when a planned drain begins, in nanoseconds after since_ns; 0 = never.
+	// With STATE_CORDONED or `waits`: when a planned drain stops all worlds, in nanoseconds after
+	// since_ns; 0 = never.
 	DrainByNs int64 `protobuf:"varint,352,opt,name=drain_by_ns,json=drainByNs,proto3" json:"drain_by_ns,omitempty"`
 	// ScheduleHostRequest.proc_timeout_ns of that drain.
 	DrainGraceNs int64 `protobuf:"varint,353,opt,name=drain_grace_ns,json=drainGraceNs,proto3" json:"drain_grace_ns,omitempty"`
@@ -303,7 +304,10 @@ type Scheduling struct {
 	IsOutOfService bool `protobuf:"varint,601,opt,name=is_out_of_service,json=isOutOfService,proto3" json:"is_out_of_service,omitempty"`
 	// With a drain, planned or begun: the host is also cordoned for this reason. If the drain has no
 	// other reason, answers have that of the cordon in `reason` and `caller` instead.
-	Cordon        *Scheduling_Cordon `protobuf:"bytes,700,opt,name=cordon,proto3" json:"cordon,omitempty"`
+	Cordon *Scheduling_Cordon `protobuf:"bytes,700,opt,name=cordon,proto3" json:"cordon,omitempty"`
+	// With STATE_DRAINING: the drain moves only the worlds that have asked for restarts, and waits
+	// for the others to end.
+	Waits         bool `protobuf:"varint,820,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -422,6 +426,13 @@ func (x *Scheduling) GetCordon() *Scheduling_Cordon {
 	return nil
 }
 
+func (x *Scheduling) GetWaits() bool {
+	if x != nil {
+		return x.Waits
+	}
+	return false
+}
+
 // HostRecord has what a host's ProcRecord has no field for.
 type HostRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -453,9 +464,15 @@ type HostRecord struct {
 	// The last jobs whose slow rank it ran, oldest first; at most 16.
 	SlowJobs []*SlowJob `protobuf:"bytes,450,rep,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
 	// Number of GPUs that it offered before it returned with fewer; 0 if none is missing.
-	ExpectedGpus  uint32 `protobuf:"varint,700,opt,name=expected_gpus,json=expectedGpus,proto3" json:"expected_gpus,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ExpectedGpus uint32 `protobuf:"varint,700,opt,name=expected_gpus,json=expectedGpus,proto3" json:"expected_gpus,omitempty"`
+	// Its agents pause the runs whose spawn orders exceed this number; 0 = they pause none.
+	PausesSince uint64 `protobuf:"varint,800,opt,name=pauses_since,json=pausesSince,proto3" json:"pauses_since,omitempty"`
+	// As MemberSettings.extension.
+	Extension uint64 `protobuf:"varint,801,opt,name=extension,proto3" json:"extension,omitempty"`
+	// Clock at which the lease of its previous incarnation ends, if that was longer; else 0.
+	FormerLeaseEndNs int64 `protobuf:"varint,802,opt,name=former_lease_end_ns,json=formerLeaseEndNs,proto3" json:"former_lease_end_ns,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *HostRecord) Reset() {
@@ -582,6 +599,27 @@ func (x *HostRecord) GetSlowJobs() []*SlowJob {
 func (x *HostRecord) GetExpectedGpus() uint32 {
 	if x != nil {
 		return x.ExpectedGpus
+	}
+	return 0
+}
+
+func (x *HostRecord) GetPausesSince() uint64 {
+	if x != nil {
+		return x.PausesSince
+	}
+	return 0
+}
+
+func (x *HostRecord) GetExtension() uint64 {
+	if x != nil {
+		return x.Extension
+	}
+	return 0
+}
+
+func (x *HostRecord) GetFormerLeaseEndNs() int64 {
+	if x != nil {
+		return x.FormerLeaseEndNs
 	}
 	return 0
 }
@@ -1133,7 +1171,7 @@ type HostView struct {
 	Proc *ProcRef `protobuf:"bytes,1,opt,name=proc,proto3" json:"proc,omitempty"`
 	// Its name.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Health of the host: alive or expired.
+	// Health of the host: alive, expired, or stopped if its agent has left.
 	Health Health `protobuf:"varint,3,opt,name=health,proto3,enum=muster.v1.Health" json:"health,omitempty"`
 	// Why the host is not alive; at most 1 KiB.
 	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
@@ -1194,8 +1232,10 @@ type HostView struct {
 	Timeouts *Timeouts `protobuf:"bytes,750,opt,name=timeouts,proto3" json:"timeouts,omitempty"`
 	// The host is connected, and receives changes of MemberSettings. Only the leader has it.
 	FollowsSettings bool `protobuf:"varint,751,opt,name=follows_settings,json=followsSettings,proto3" json:"follows_settings,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// As HostUsage.no_fence. Only the leader has it, while the host is connected.
+	NoFence       string `protobuf:"bytes,850,opt,name=no_fence,json=noFence,proto3" json:"no_fence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostView) Reset() {
@@ -1452,6 +1492,13 @@ func (x *HostView) GetFollowsSettings() bool {
 	return false
 }
 
+func (x *HostView) GetNoFence() string {
+	if x != nil {
+		return x.NoFence
+	}
+	return ""
+}
+
 // HostedPlace is a place of a world that a host has.
 type HostedPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1471,6 +1518,8 @@ type HostedPlace struct {
 	Redacted bool `protobuf:"varint,740,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	// Only with `redacted`: JobSummary.generation of the job.
 	JobGeneration uint64 `protobuf:"varint,741,opt,name=job_generation,json=jobGeneration,proto3" json:"job_generation,omitempty"`
+	// A drain without ScheduleHostRequest.stop_all waits for the world, and does not move it.
+	DelaysDrain   bool `protobuf:"varint,820,opt,name=delays_drain,json=delaysDrain,proto3" json:"delays_drain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1561,7 +1610,15 @@ func (x *HostedPlace) GetJobGeneration() uint64 {
 	return 0
 }
 
-// ScheduleHostRequest opens, cordons or drains a host. A drain stops the worlds that run there.
+func (x *HostedPlace) GetDelaysDrain() bool {
+	if x != nil {
+		return x.DelaysDrain
+	}
+	return false
+}
+
+// ScheduleHostRequest opens, cordons, drains or removes a host. A drain moves the worlds that have
+// asked for restarts, and waits for the others. Under rules of version 7, it stops all worlds.
 type ScheduleHostRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required.
@@ -1577,12 +1634,20 @@ type ScheduleHostRequest struct {
 	// Cordon or open only these of HostSpec.devices. Opening also ends a fault.
 	Gpus []string `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
 	// With STATE_DRAINING: cordon the host now, and drain it after so many nanoseconds. Until then,
-	// worlds with a restart policy move at the end of a save. Another state withdraws the plan.
+	// worlds with a restart policy move at the end of a save. That drain stops all worlds. Another
+	// state withdraws the plan.
 	ByNs int64 `protobuf:"varint,352,opt,name=by_ns,json=byNs,proto3" json:"by_ns,omitempty"`
 	// With by_ns: see Scheduling.backfill. It does not open a host that was cordoned before.
 	Backfill bool `protobuf:"varint,600,opt,name=backfill,proto3" json:"backfill,omitempty"`
 	// Instead of `host`: up to 1,000 different hosts. Either all of them change at once, or none.
-	Hosts         []string `protobuf:"bytes,700,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	Hosts []string `protobuf:"bytes,700,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	// The caller knows that the machine is off, so no job waits for it. It must not be alive.
+	IsOff bool `protobuf:"varint,800,opt,name=is_off,json=isOff,proto3" json:"is_off,omitempty"`
+	// With STATE_DRAINING: also stop the worlds that have not asked for restarts. Those with
+	// WorldSpec.requeue begin anew, and the others end. It has no effect with by_ns.
+	StopAll bool `protobuf:"varint,820,opt,name=stop_all,json=stopAll,proto3" json:"stop_all,omitempty"`
+	// Instead of a state: forget the host with its cordon. It must not be alive, nor have places.
+	Remove        bool `protobuf:"varint,821,opt,name=remove,proto3" json:"remove,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1680,6 +1745,27 @@ func (x *ScheduleHostRequest) GetHosts() []string {
 	return nil
 }
 
+func (x *ScheduleHostRequest) GetIsOff() bool {
+	if x != nil {
+		return x.IsOff
+	}
+	return false
+}
+
+func (x *ScheduleHostRequest) GetStopAll() bool {
+	if x != nil {
+		return x.StopAll
+	}
+	return false
+}
+
+func (x *ScheduleHostRequest) GetRemove() bool {
+	if x != nil {
+		return x.Remove
+	}
+	return false
+}
+
 // ScheduleHostResponse reports what was done.
 type ScheduleHostResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1695,7 +1781,9 @@ type ScheduleHostResponse struct {
 	DrainInNs int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
 	// The answer for each of ScheduleHostRequest.hosts, in their order. Beside these, only `number`
 	// is set. Answers beyond the first 128 KiB lack their worlds, reasons and callers.
-	Hosts         []*ScheduleHostResponse `protobuf:"bytes,700,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	Hosts []*ScheduleHostResponse `protobuf:"bytes,700,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	// Names of the worlds that the drain waits for. They are omitted whenever `worlds` is.
+	AwaitedWorlds []string `protobuf:"bytes,820,rep,name=awaited_worlds,json=awaitedWorlds,proto3" json:"awaited_worlds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1768,6 +1856,13 @@ func (x *ScheduleHostResponse) GetDrainInNs() int64 {
 func (x *ScheduleHostResponse) GetHosts() []*ScheduleHostResponse {
 	if x != nil {
 		return x.Hosts
+	}
+	return nil
+}
+
+func (x *ScheduleHostResponse) GetAwaitedWorlds() []string {
+	if x != nil {
+		return x.AwaitedWorlds
 	}
 	return nil
 }
@@ -1918,7 +2013,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\xb7\x04\n" +
+	"generation\"\xce\x04\n" +
 	"\n" +
 	"Scheduling\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
@@ -1932,14 +2027,15 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x0edrain_grace_ns\x18\xe1\x02 \x01(\x03R\fdrainGraceNs\x12\x1b\n" +
 	"\bbackfill\x18\xd8\x04 \x01(\bR\bbackfill\x12*\n" +
 	"\x11is_out_of_service\x18\xd9\x04 \x01(\bR\x0eisOutOfService\x125\n" +
-	"\x06cordon\x18\xbc\x05 \x01(\v2\x1c.muster.v1.Scheduling.CordonR\x06cordon\x1a8\n" +
+	"\x06cordon\x18\xbc\x05 \x01(\v2\x1c.muster.v1.Scheduling.CordonR\x06cordon\x12\x15\n" +
+	"\x05waits\x18\xb4\x06 \x01(\bR\x05waits\x1a8\n" +
 	"\x06Cordon\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06caller\x18\x02 \x01(\tR\x06caller\"F\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\x97\x04\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\x8a\x05\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1958,7 +2054,10 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\x12+\n" +
 	"\x11awaits_gpu_report\x18\xa4\x03 \x01(\bR\x0fawaitsGpuReport\x120\n" +
 	"\tslow_jobs\x18\xc2\x03 \x03(\v2\x12.muster.v1.SlowJobR\bslowJobs\x12$\n" +
-	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\"\xba\x03\n" +
+	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\x12\"\n" +
+	"\fpauses_since\x18\xa0\x06 \x01(\x04R\vpausesSince\x12\x1d\n" +
+	"\textension\x18\xa1\x06 \x01(\x04R\textension\x12.\n" +
+	"\x13former_lease_end_ns\x18\xa2\x06 \x01(\x03R\x10formerLeaseEndNs\"\xba\x03\n" +
 	"\bGPUState\x12 \n" +
 	"\x03gpu\x18\x01 \x01(\v2\x0e.muster.v1.GPUR\x03gpu\x12%\n" +
 	"\x03out\x18\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03out\x12\x12\n" +
@@ -2009,7 +2108,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xc0\t\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xdc\t\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -2047,7 +2146,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x15measured_memory_bytes\x18\xd8\x04 \x01(\x04R\x13measuredMemoryBytes\x12$\n" +
 	"\rexpected_gpus\x18\xbc\x05 \x01(\rR\fexpectedGpus\x120\n" +
 	"\btimeouts\x18\xee\x05 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12*\n" +
-	"\x10follows_settings\x18\xef\x05 \x01(\bR\x0ffollowsSettings\"\xf4\x02\n" +
+	"\x10follows_settings\x18\xef\x05 \x01(\bR\x0ffollowsSettings\x12\x1a\n" +
+	"\bno_fence\x18\xd2\x06 \x01(\tR\anoFence\"\x98\x03\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
@@ -2057,11 +2157,12 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\x12F\n" +
 	"\fdrain_effect\x18\xbc\x05 \x01(\x0e2\".muster.v1.HostedPlace.DrainEffectR\vdrainEffect\x12\x1b\n" +
 	"\bredacted\x18\xe4\x05 \x01(\bR\bredacted\x12&\n" +
-	"\x0ejob_generation\x18\xe5\x05 \x01(\x04R\rjobGeneration\"\\\n" +
+	"\x0ejob_generation\x18\xe5\x05 \x01(\x04R\rjobGeneration\x12\"\n" +
+	"\fdelays_drain\x18\xb4\x06 \x01(\bR\vdelaysDrain\"\\\n" +
 	"\vDrainEffect\x12\x1c\n" +
 	"\x18DRAIN_EFFECT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11DRAIN_EFFECT_STOP\x10\x01\x12\x18\n" +
-	"\x14DRAIN_EFFECT_RESTART\x10\x02\"\xa7\x02\n" +
+	"\x14DRAIN_EFFECT_RESTART\x10\x02\"\xf4\x02\n" +
 	"\x13ScheduleHostRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x121\n" +
@@ -2071,7 +2172,10 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x04gpus\x18\xb7\x02 \x03(\tR\x04gpus\x12\x14\n" +
 	"\x05by_ns\x18\xe0\x02 \x01(\x03R\x04byNs\x12\x1b\n" +
 	"\bbackfill\x18\xd8\x04 \x01(\bR\bbackfill\x12\x15\n" +
-	"\x05hosts\x18\xbc\x05 \x03(\tR\x05hosts\"\xf4\x01\n" +
+	"\x05hosts\x18\xbc\x05 \x03(\tR\x05hosts\x12\x16\n" +
+	"\x06is_off\x18\xa0\x06 \x01(\bR\x05isOff\x12\x1a\n" +
+	"\bstop_all\x18\xb4\x06 \x01(\bR\astopAll\x12\x17\n" +
+	"\x06remove\x18\xb5\x06 \x01(\bR\x06remove\"\x9c\x02\n" +
 	"\x14ScheduleHostResponse\x125\n" +
 	"\n" +
 	"scheduling\x18\x01 \x01(\v2\x15.muster.v1.SchedulingR\n" +
@@ -2080,7 +2184,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06worlds\x18\x03 \x03(\tR\x06worlds\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\x126\n" +
-	"\x05hosts\x18\xbc\x05 \x03(\v2\x1f.muster.v1.ScheduleHostResponseR\x05hosts\"b\n" +
+	"\x05hosts\x18\xbc\x05 \x03(\v2\x1f.muster.v1.ScheduleHostResponseR\x05hosts\x12&\n" +
+	"\x0eawaited_worlds\x18\xb4\x06 \x03(\tR\rawaitedWorlds\"b\n" +
 	"\bSurvivor\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x18\n" +

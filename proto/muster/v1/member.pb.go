@@ -138,6 +138,8 @@ type JoinRequest struct {
 	// call fails with REASON_NOT_FOUND or REASON_WORLD_ENDED.
 	Generation uint64 `protobuf:"varint,16,opt,name=generation,proto3" json:"generation,omitempty"`
 	// With `generation`: the JoinResponse.epoch of the first join. 0 on a first join.
+	// A host that has ranks sends the spawn order of one instead. Either number shows whether the
+	// caller comes from another cluster: see Detail.CODE_NEVER_KNOWN.
 	Epoch uint64 `protobuf:"varint,17,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Hosts only, with `resumes`: if a host with another name has this key, the caller is its agent
 	// on the same machine. That host takes the new name, and keeps its ranks.
@@ -718,7 +720,10 @@ type Verdict struct {
 	// nanoseconds; 0 = no bound.
 	WithinNs int64 `protobuf:"varint,370,opt,name=within_ns,json=withinNs,proto3" json:"within_ns,omitempty"`
 	// For KIND_VACATED.
-	Vacated       *Verdict_Vacated `protobuf:"bytes,371,opt,name=vacated,proto3" json:"vacated,omitempty"`
+	Vacated *Verdict_Vacated `protobuf:"bytes,371,opt,name=vacated,proto3" json:"vacated,omitempty"`
+	// The runs of this verdict may have a successor on another host. The host must kill them without
+	// a stop signal, before it renews their lease, and send another hello when they have ended.
+	Replaced      bool `protobuf:"varint,800,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -793,6 +798,13 @@ func (x *Verdict) GetVacated() *Verdict_Vacated {
 		return x.Vacated
 	}
 	return nil
+}
+
+func (x *Verdict) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
 }
 
 // Order is an instruction to a member. A member receives its orders in ascending order of their
@@ -1009,7 +1021,16 @@ type SpawnOrder struct {
 	AcceptsLateHost bool `protobuf:"varint,700,opt,name=accepts_late_host,json=acceptsLateHost,proto3" json:"accepts_late_host,omitempty"`
 	// The rank lacks GPUs that it would have got unasked. The host has fewer GPUs than before, or
 	// they have appeared after the rank got its place.
-	MissesGpus    bool `protobuf:"varint,701,opt,name=misses_gpus,json=missesGpus,proto3" json:"misses_gpus,omitempty"`
+	MissesGpus bool `protobuf:"varint,701,opt,name=misses_gpus,json=missesGpus,proto3" json:"misses_gpus,omitempty"`
+	// For a host with the feature "pause". Absent = the run is never paused.
+	Pause *SpawnOrder_Pause `protobuf:"bytes,800,opt,name=pause,proto3" json:"pause,omitempty"`
+	// How long the rank may keep its place after the lease of its host has ended, in nanoseconds.
+	PlaceKeptNs int64 `protobuf:"varint,801,opt,name=place_kept_ns,json=placeKeptNs,proto3" json:"place_kept_ns,omitempty"`
+	// The images of the world and of its steps are read-only, unless they have Image.writable.
+	ProtectsImages bool `protobuf:"varint,850,opt,name=protects_images,json=protectsImages,proto3" json:"protects_images,omitempty"`
+	// The owner is no administrator, and has not started this host. So the agent's own account must
+	// not run the program, unless it is the owner's Unix user, or the agent is told to share it.
+	FromStranger  bool `protobuf:"varint,851,opt,name=from_stranger,json=fromStranger,proto3" json:"from_stranger,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1317,6 +1338,34 @@ func (x *SpawnOrder) GetMissesGpus() bool {
 	return false
 }
 
+func (x *SpawnOrder) GetPause() *SpawnOrder_Pause {
+	if x != nil {
+		return x.Pause
+	}
+	return nil
+}
+
+func (x *SpawnOrder) GetPlaceKeptNs() int64 {
+	if x != nil {
+		return x.PlaceKeptNs
+	}
+	return 0
+}
+
+func (x *SpawnOrder) GetProtectsImages() bool {
+	if x != nil {
+		return x.ProtectsImages
+	}
+	return false
+}
+
+func (x *SpawnOrder) GetFromStranger() bool {
+	if x != nil {
+		return x.FromStranger
+	}
+	return false
+}
+
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
 type StopRankOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1419,7 +1468,9 @@ type Started struct {
 	Capped *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
 	// Why SpawnOrder.log_file could not be written; at most 128 bytes. If that happens later, the
 	// host sends this message again. For SpawnOrder.error_file it begins with "standard error: ".
-	LogFileError  string `protobuf:"bytes,350,opt,name=log_file_error,json=logFileError,proto3" json:"log_file_error,omitempty"`
+	LogFileError string `protobuf:"bytes,350,opt,name=log_file_error,json=logFileError,proto3" json:"log_file_error,omitempty"`
+	// Not 0: the run goes on after a pause of so many nanoseconds.
+	PausedNs      int64 `protobuf:"varint,800,opt,name=paused_ns,json=pausedNs,proto3" json:"paused_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1480,6 +1531,13 @@ func (x *Started) GetLogFileError() string {
 		return x.LogFileError
 	}
 	return ""
+}
+
+func (x *Started) GetPausedNs() int64 {
+	if x != nil {
+		return x.PausedNs
+	}
+	return 0
 }
 
 // Exited reports that the program of a rank has ended or could not be started.
@@ -2585,9 +2643,11 @@ type HelloMember struct {
 	// Hosts only: HostSpec.memory_bytes again.
 	MemoryBytes uint64 `protobuf:"varint,201,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// Of a host: the runs that SIGKILL has not ended.
-	Survivors     []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Survivors []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
+	// Of a host: the last MemberSettings.extension that it has given up.
+	EndedExtension uint64 `protobuf:"varint,800,opt,name=ended_extension,json=endedExtension,proto3" json:"ended_extension,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HelloMember) Reset() {
@@ -2702,6 +2762,13 @@ func (x *HelloMember) GetSurvivors() []*Survivor {
 		return x.Survivors
 	}
 	return nil
+}
+
+func (x *HelloMember) GetEndedExtension() uint64 {
+	if x != nil {
+		return x.EndedExtension
+	}
+	return 0
 }
 
 // WorldEnded tells a host that a world has ended. The host must end all programs of that world.
@@ -3328,7 +3395,9 @@ type HostUsage struct {
 	// One for each world that waits; at most 256.
 	Pulls []*HostUsage_Pull `protobuf:"bytes,410,rep,name=pulls,proto3" json:"pulls,omitempty"`
 	// Why the host lacks the feature "image", and what to install; at most 1 KiB.
-	NoImages      string `protobuf:"bytes,411,opt,name=no_images,json=noImages,proto3" json:"no_images,omitempty"`
+	NoImages string `protobuf:"bytes,411,opt,name=no_images,json=noImages,proto3" json:"no_images,omitempty"`
+	// Why the host offers GPUs without the feature "gpu-fence"; at most 1 KiB.
+	NoFence       string `protobuf:"bytes,850,opt,name=no_fence,json=noFence,proto3" json:"no_fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3387,6 +3456,13 @@ func (x *HostUsage) GetPulls() []*HostUsage_Pull {
 func (x *HostUsage) GetNoImages() string {
 	if x != nil {
 		return x.NoImages
+	}
+	return ""
+}
+
+func (x *HostUsage) GetNoFence() string {
+	if x != nil {
+		return x.NoFence
 	}
 	return ""
 }
@@ -3903,7 +3979,9 @@ type Welcome struct {
 	// The version of the rules in force. A session sends nothing unasked that needs later ones.
 	MachineVersion uint32 `protobuf:"varint,300,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
 	// Absent from an older leader.
-	Settings      *MemberSettings `protobuf:"bytes,700,opt,name=settings,proto3" json:"settings,omitempty"`
+	Settings *MemberSettings `protobuf:"bytes,700,opt,name=settings,proto3" json:"settings,omitempty"`
+	// No verdict follows, so each run of the hello still holds its rank.
+	ConfirmsRuns  bool `protobuf:"varint,800,opt,name=confirms_runs,json=confirmsRuns,proto3" json:"confirms_runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3994,12 +4072,30 @@ func (x *Welcome) GetSettings() *MemberSettings {
 	return nil
 }
 
+func (x *Welcome) GetConfirmsRuns() bool {
+	if x != nil {
+		return x.ConfirmsRuns
+	}
+	return false
+}
+
 // MemberSettings has the settings of the cluster that also apply to members that have joined
 // before they changed.
 type MemberSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Replaces JoinResponse.orphan_ns. A member with a longer lease waits for the end of its lease.
-	OrphanNs      int64 `protobuf:"varint,1,opt,name=orphan_ns,json=orphanNs,proto3" json:"orphan_ns,omitempty"`
+	OrphanNs int64 `protobuf:"varint,1,opt,name=orphan_ns,json=orphanNs,proto3" json:"orphan_ns,omitempty"`
+	// For hosts: the addresses of the voters. The address of the only voter may be empty.
+	Voters []string `protobuf:"bytes,800,rep,name=voters,proto3" json:"voters,omitempty"`
+	// For hosts: how long a leader lasts without a majority, in nanoseconds.
+	LeaderTimeoutNs int64 `protobuf:"varint,801,opt,name=leader_timeout_ns,json=leaderTimeoutNs,proto3" json:"leader_timeout_ns,omitempty"`
+	// For hosts: the id of the cluster.
+	ClusterId string `protobuf:"bytes,802,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Not 0: the number at which a leader has extended the pause deadlines of this host, see
+	// Tick.stopping. The host uses the extension only with `extension_ns`, and otherwise gives it up.
+	Extension uint64 `protobuf:"varint,803,opt,name=extension,proto3" json:"extension,omitempty"`
+	// The length of that extension in nanoseconds, if this leader is about to stop; otherwise 0.
+	ExtensionNs   int64 `protobuf:"varint,804,opt,name=extension_ns,json=extensionNs,proto3" json:"extension_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4037,6 +4133,41 @@ func (*MemberSettings) Descriptor() ([]byte, []int) {
 func (x *MemberSettings) GetOrphanNs() int64 {
 	if x != nil {
 		return x.OrphanNs
+	}
+	return 0
+}
+
+func (x *MemberSettings) GetVoters() []string {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+func (x *MemberSettings) GetLeaderTimeoutNs() int64 {
+	if x != nil {
+		return x.LeaderTimeoutNs
+	}
+	return 0
+}
+
+func (x *MemberSettings) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *MemberSettings) GetExtension() uint64 {
+	if x != nil {
+		return x.Extension
+	}
+	return 0
+}
+
+func (x *MemberSettings) GetExtensionNs() int64 {
+	if x != nil {
+		return x.ExtensionNs
 	}
 	return 0
 }
@@ -4114,6 +4245,62 @@ func (x *Verdict_Vacated) GetNumber() uint64 {
 	return 0
 }
 
+// Pause says when a run is paused, if the lease of its host is not renewed.
+type SpawnOrder_Pause struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Time after the end of the lease, in nanoseconds. It counts as 0 until the cluster has
+	// committed the confirmation of this order.
+	AfterNs int64 `protobuf:"varint,1,opt,name=after_ns,json=afterNs,proto3" json:"after_ns,omitempty"`
+	// The run is never paused once that confirmation is committed.
+	OnlyUnconfirmed bool `protobuf:"varint,2,opt,name=only_unconfirmed,json=onlyUnconfirmed,proto3" json:"only_unconfirmed,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SpawnOrder_Pause) Reset() {
+	*x = SpawnOrder_Pause{}
+	mi := &file_muster_v1_member_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpawnOrder_Pause) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpawnOrder_Pause) ProtoMessage() {}
+
+func (x *SpawnOrder_Pause) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpawnOrder_Pause.ProtoReflect.Descriptor instead.
+func (*SpawnOrder_Pause) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{8, 0}
+}
+
+func (x *SpawnOrder_Pause) GetAfterNs() int64 {
+	if x != nil {
+		return x.AfterNs
+	}
+	return 0
+}
+
+func (x *SpawnOrder_Pause) GetOnlyUnconfirmed() bool {
+	if x != nil {
+		return x.OnlyUnconfirmed
+	}
+	return false
+}
+
 // Notice concerns one run.
 type Notices_Notice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4137,7 +4324,7 @@ type Notices_Notice struct {
 
 func (x *Notices_Notice) Reset() {
 	*x = Notices_Notice{}
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4336,7 @@ func (x *Notices_Notice) String() string {
 func (*Notices_Notice) ProtoMessage() {}
 
 func (x *Notices_Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4227,7 +4414,7 @@ type Confirm_Fetched struct {
 
 func (x *Confirm_Fetched) Reset() {
 	*x = Confirm_Fetched{}
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4426,7 @@ func (x *Confirm_Fetched) String() string {
 func (*Confirm_Fetched) ProtoMessage() {}
 
 func (x *Confirm_Fetched) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4282,7 +4469,7 @@ type Confirm_Prefetched struct {
 
 func (x *Confirm_Prefetched) Reset() {
 	*x = Confirm_Prefetched{}
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4294,7 +4481,7 @@ func (x *Confirm_Prefetched) String() string {
 func (*Confirm_Prefetched) ProtoMessage() {}
 
 func (x *Confirm_Prefetched) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4540,7 @@ type HostUsage_World struct {
 
 func (x *HostUsage_World) Reset() {
 	*x = HostUsage_World{}
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4552,7 @@ func (x *HostUsage_World) String() string {
 func (*HostUsage_World) ProtoMessage() {}
 
 func (x *HostUsage_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4464,7 +4651,7 @@ type HostUsage_Unwatched struct {
 
 func (x *HostUsage_Unwatched) Reset() {
 	*x = HostUsage_Unwatched{}
-	mi := &file_muster_v1_member_proto_msgTypes[41]
+	mi := &file_muster_v1_member_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4476,7 +4663,7 @@ func (x *HostUsage_Unwatched) String() string {
 func (*HostUsage_Unwatched) ProtoMessage() {}
 
 func (x *HostUsage_Unwatched) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[41]
+	mi := &file_muster_v1_member_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4706,7 @@ type HostUsage_Hang struct {
 
 func (x *HostUsage_Hang) Reset() {
 	*x = HostUsage_Hang{}
-	mi := &file_muster_v1_member_proto_msgTypes[42]
+	mi := &file_muster_v1_member_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4531,7 +4718,7 @@ func (x *HostUsage_Hang) String() string {
 func (*HostUsage_Hang) ProtoMessage() {}
 
 func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[42]
+	mi := &file_muster_v1_member_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4580,7 +4767,7 @@ type HostUsage_Pull struct {
 
 func (x *HostUsage_Pull) Reset() {
 	*x = HostUsage_Pull{}
-	mi := &file_muster_v1_member_proto_msgTypes[43]
+	mi := &file_muster_v1_member_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4779,7 @@ func (x *HostUsage_Pull) String() string {
 func (*HostUsage_Pull) ProtoMessage() {}
 
 func (x *HostUsage_Pull) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[43]
+	mi := &file_muster_v1_member_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +4889,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05cause\x18\x04 \x01(\tR\x05cause\x12;\n" +
 	"\rfailed_actors\x18\x05 \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\x12B\n" +
 	"\x10recovered_actors\x18\xb2\x05 \x03(\v2\x16.muster.v1.FailedActorR\x0frecoveredActors\x12)\n" +
-	"\x10lists_all_failed\x18\xbc\x05 \x01(\bR\x0elistsAllFailed\"\x81\x04\n" +
+	"\x10lists_all_failed\x18\xbc\x05 \x01(\bR\x0elistsAllFailed\"\x9e\x04\n" +
 	"\aVerdict\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.muster.v1.Verdict.KindR\x04kind\x12)\n" +
@@ -4710,7 +4897,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
 	"held_order\x18\x04 \x01(\x04R\theldOrder\x12\x1c\n" +
 	"\twithin_ns\x18\xf2\x02 \x01(\x03R\bwithinNs\x125\n" +
-	"\avacated\x18\xf3\x02 \x01(\v2\x1a.muster.v1.Verdict.VacatedR\avacated\x1av\n" +
+	"\avacated\x18\xf3\x02 \x01(\v2\x1a.muster.v1.Verdict.VacatedR\avacated\x12\x1b\n" +
+	"\breplaced\x18\xa0\x06 \x01(\bR\breplaced\x1av\n" +
 	"\aVacated\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -4734,7 +4922,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\x89\v\n" +
+	"\x04what\"\x81\r\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -4787,7 +4975,14 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"timeLeftNs\x88\x01\x01\x12+\n" +
 	"\x11accepts_late_host\x18\xbc\x05 \x01(\bR\x0facceptsLateHost\x12 \n" +
 	"\vmisses_gpus\x18\xbd\x05 \x01(\bR\n" +
-	"missesGpusB\x0f\n" +
+	"missesGpus\x122\n" +
+	"\x05pause\x18\xa0\x06 \x01(\v2\x1b.muster.v1.SpawnOrder.PauseR\x05pause\x12#\n" +
+	"\rplace_kept_ns\x18\xa1\x06 \x01(\x03R\vplaceKeptNs\x12(\n" +
+	"\x0fprotects_images\x18\xd2\x06 \x01(\bR\x0eprotectsImages\x12$\n" +
+	"\rfrom_stranger\x18\xd3\x06 \x01(\bR\ffromStranger\x1aM\n" +
+	"\x05Pause\x12\x19\n" +
+	"\bafter_ns\x18\x01 \x01(\x03R\aafterNs\x12)\n" +
+	"\x10only_unconfirmed\x18\x02 \x01(\bR\x0fonlyUnconfirmedB\x0f\n" +
 	"\r_time_left_ns\"\xf0\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
@@ -4797,12 +4992,13 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x0fproc_timeout_ns\x18\x04 \x01(\x03R\rprocTimeoutNs\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12(\n" +
 	"\rat_time_limit\x18\x8a\x05 \x01(\bH\x00R\vatTimeLimit\x88\x01\x01B\x10\n" +
-	"\x0e_at_time_limit\"\x9b\x01\n" +
+	"\x0e_at_time_limit\"\xb9\x01\n" +
 	"\aStarted\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12+\n" +
 	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\x12%\n" +
-	"\x0elog_file_error\x18\xde\x02 \x01(\tR\flogFileError\"k\n" +
+	"\x0elog_file_error\x18\xde\x02 \x01(\tR\flogFileError\x12\x1c\n" +
+	"\tpaused_ns\x18\xa0\x06 \x01(\x03R\bpausedNs\"k\n" +
 	"\x06Exited\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12#\n" +
@@ -4893,7 +5089,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05Hello\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.muster.v1.HelloMemberR\amembers\x12)\n" +
-	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\x93\x03\n" +
+	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\xbd\x03\n" +
 	"\vHelloMember\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12#\n" +
@@ -4907,7 +5103,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
 	"milli_cpus\x18\xc8\x01 \x01(\rR\tmilliCpus\x12\"\n" +
 	"\fmemory_bytes\x18\xc9\x01 \x01(\x04R\vmemoryBytes\x122\n" +
-	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\"\x8e\x01\n" +
+	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\x12(\n" +
+	"\x0fended_extension\x18\xa0\x06 \x01(\x04R\x0eendedExtension\"\x8e\x01\n" +
 	"\n" +
 	"WorldEnded\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
@@ -4963,12 +5160,13 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
 	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xc7\x06\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xe3\x06\n" +
 	"\tHostUsage\x122\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
 	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x120\n" +
 	"\x05pulls\x18\x9a\x03 \x03(\v2\x19.muster.v1.HostUsage.PullR\x05pulls\x12\x1c\n" +
-	"\tno_images\x18\x9b\x03 \x01(\tR\bnoImages\x1a\x90\x03\n" +
+	"\tno_images\x18\x9b\x03 \x01(\tR\bnoImages\x12\x1a\n" +
+	"\bno_fence\x18\xd2\x06 \x01(\tR\anoFence\x1a\x90\x03\n" +
 	"\x05World\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
@@ -5025,7 +5223,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"ServerList\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\":\n" +
 	"\bVerdicts\x12.\n" +
-	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\xf8\x01\n" +
+	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\x9e\x02\n" +
 	"\aWelcome\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x16\n" +
@@ -5034,9 +5232,16 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\aservers\x18\x05 \x03(\tR\aservers\x12\x12\n" +
 	"\x04pass\x18\x06 \x01(\tR\x04pass\x12(\n" +
 	"\x0fmachine_version\x18\xac\x02 \x01(\rR\x0emachineVersion\x126\n" +
-	"\bsettings\x18\xbc\x05 \x01(\v2\x19.muster.v1.MemberSettingsR\bsettings\"-\n" +
+	"\bsettings\x18\xbc\x05 \x01(\v2\x19.muster.v1.MemberSettingsR\bsettings\x12$\n" +
+	"\rconfirms_runs\x18\xa0\x06 \x01(\bR\fconfirmsRuns\"\xd6\x01\n" +
 	"\x0eMemberSettings\x12\x1b\n" +
-	"\torphan_ns\x18\x01 \x01(\x03R\borphanNsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\torphan_ns\x18\x01 \x01(\x03R\borphanNs\x12\x17\n" +
+	"\x06voters\x18\xa0\x06 \x03(\tR\x06voters\x12+\n" +
+	"\x11leader_timeout_ns\x18\xa1\x06 \x01(\x03R\x0fleaderTimeoutNs\x12\x1e\n" +
+	"\n" +
+	"cluster_id\x18\xa2\x06 \x01(\tR\tclusterId\x12\x1d\n" +
+	"\textension\x18\xa3\x06 \x01(\x04R\textension\x12\"\n" +
+	"\fextension_ns\x18\xa4\x06 \x01(\x03R\vextensionNsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_member_proto_rawDescOnce sync.Once
@@ -5051,7 +5256,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),           // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),         // 1: muster.v1.JoinRequest
@@ -5091,169 +5296,171 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Welcome)(nil),             // 35: muster.v1.Welcome
 	(*MemberSettings)(nil),      // 36: muster.v1.MemberSettings
 	(*Verdict_Vacated)(nil),     // 37: muster.v1.Verdict.Vacated
-	(*Notices_Notice)(nil),      // 38: muster.v1.Notices.Notice
-	(*Confirm_Fetched)(nil),     // 39: muster.v1.Confirm.Fetched
-	(*Confirm_Prefetched)(nil),  // 40: muster.v1.Confirm.Prefetched
-	(*HostUsage_World)(nil),     // 41: muster.v1.HostUsage.World
-	(*HostUsage_Unwatched)(nil), // 42: muster.v1.HostUsage.Unwatched
-	(*HostUsage_Hang)(nil),      // 43: muster.v1.HostUsage.Hang
-	(*HostUsage_Pull)(nil),      // 44: muster.v1.HostUsage.Pull
-	(Role)(0),                   // 45: muster.v1.Role
-	(*HostSpec)(nil),            // 46: muster.v1.HostSpec
-	(*Label)(nil),               // 47: muster.v1.Label
-	(Mode)(0),                   // 48: muster.v1.Mode
-	(*ProcRef)(nil),             // 49: muster.v1.ProcRef
-	(*Timeouts)(nil),            // 50: muster.v1.Timeouts
-	(Health)(0),                 // 51: muster.v1.Health
-	(*FailedActor)(nil),         // 52: muster.v1.FailedActor
-	(Status)(0),                 // 53: muster.v1.Status
-	(*Exec)(nil),                // 54: muster.v1.Exec
-	(*HangPolicy)(nil),          // 55: muster.v1.HangPolicy
-	(*Resources)(nil),           // 56: muster.v1.Resources
-	(*Archive)(nil),             // 57: muster.v1.Archive
-	(*Environment)(nil),         // 58: muster.v1.Environment
-	(*Replica)(nil),             // 59: muster.v1.Replica
-	(*Ulimits)(nil),             // 60: muster.v1.Ulimits
-	(*Exit)(nil),                // 61: muster.v1.Exit
-	(*RunTimes)(nil),            // 62: muster.v1.RunTimes
-	(SignalScope)(0),            // 63: muster.v1.SignalScope
-	(*GPUReport)(nil),           // 64: muster.v1.GPUReport
-	(*ReservedWorld)(nil),       // 65: muster.v1.ReservedWorld
-	(*Survivor)(nil),            // 66: muster.v1.Survivor
-	(*Post)(nil),                // 67: muster.v1.Post
-	(*Receipt)(nil),             // 68: muster.v1.Receipt
-	(*Interest)(nil),            // 69: muster.v1.Interest
-	(*HostOutput)(nil),          // 70: muster.v1.HostOutput
-	(*ExecReport)(nil),          // 71: muster.v1.ExecReport
-	(*PMIReport)(nil),           // 72: muster.v1.PMIReport
-	(*LeaderHint)(nil),          // 73: muster.v1.LeaderHint
-	(*Refusal)(nil),             // 74: muster.v1.Refusal
-	(*AddressUpdate)(nil),       // 75: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),         // 76: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),        // 77: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),           // 78: muster.v1.ExecOrder
-	(*PMIReply)(nil),            // 79: muster.v1.PMIReply
-	(*Standby)(nil),             // 80: muster.v1.Standby
-	(*GPUUsage)(nil),            // 81: muster.v1.GPUUsage
-	(*Waits)(nil),               // 82: muster.v1.Waits
+	(*SpawnOrder_Pause)(nil),    // 38: muster.v1.SpawnOrder.Pause
+	(*Notices_Notice)(nil),      // 39: muster.v1.Notices.Notice
+	(*Confirm_Fetched)(nil),     // 40: muster.v1.Confirm.Fetched
+	(*Confirm_Prefetched)(nil),  // 41: muster.v1.Confirm.Prefetched
+	(*HostUsage_World)(nil),     // 42: muster.v1.HostUsage.World
+	(*HostUsage_Unwatched)(nil), // 43: muster.v1.HostUsage.Unwatched
+	(*HostUsage_Hang)(nil),      // 44: muster.v1.HostUsage.Hang
+	(*HostUsage_Pull)(nil),      // 45: muster.v1.HostUsage.Pull
+	(Role)(0),                   // 46: muster.v1.Role
+	(*HostSpec)(nil),            // 47: muster.v1.HostSpec
+	(*Label)(nil),               // 48: muster.v1.Label
+	(Mode)(0),                   // 49: muster.v1.Mode
+	(*ProcRef)(nil),             // 50: muster.v1.ProcRef
+	(*Timeouts)(nil),            // 51: muster.v1.Timeouts
+	(Health)(0),                 // 52: muster.v1.Health
+	(*FailedActor)(nil),         // 53: muster.v1.FailedActor
+	(Status)(0),                 // 54: muster.v1.Status
+	(*Exec)(nil),                // 55: muster.v1.Exec
+	(*HangPolicy)(nil),          // 56: muster.v1.HangPolicy
+	(*Resources)(nil),           // 57: muster.v1.Resources
+	(*Archive)(nil),             // 58: muster.v1.Archive
+	(*Environment)(nil),         // 59: muster.v1.Environment
+	(*Replica)(nil),             // 60: muster.v1.Replica
+	(*Ulimits)(nil),             // 61: muster.v1.Ulimits
+	(*Exit)(nil),                // 62: muster.v1.Exit
+	(*RunTimes)(nil),            // 63: muster.v1.RunTimes
+	(SignalScope)(0),            // 64: muster.v1.SignalScope
+	(*GPUReport)(nil),           // 65: muster.v1.GPUReport
+	(*ReservedWorld)(nil),       // 66: muster.v1.ReservedWorld
+	(*Survivor)(nil),            // 67: muster.v1.Survivor
+	(*Post)(nil),                // 68: muster.v1.Post
+	(*Receipt)(nil),             // 69: muster.v1.Receipt
+	(*Interest)(nil),            // 70: muster.v1.Interest
+	(*HostOutput)(nil),          // 71: muster.v1.HostOutput
+	(*ExecReport)(nil),          // 72: muster.v1.ExecReport
+	(*PMIReport)(nil),           // 73: muster.v1.PMIReport
+	(*LeaderHint)(nil),          // 74: muster.v1.LeaderHint
+	(*Refusal)(nil),             // 75: muster.v1.Refusal
+	(*AddressUpdate)(nil),       // 76: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),         // 77: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),        // 78: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),           // 79: muster.v1.ExecOrder
+	(*PMIReply)(nil),            // 80: muster.v1.PMIReply
+	(*Standby)(nil),             // 81: muster.v1.Standby
+	(*GPUUsage)(nil),            // 82: muster.v1.GPUUsage
+	(*Waits)(nil),               // 83: muster.v1.Waits
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	45,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	46,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	47,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	48,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	49,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	50,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	49,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	45,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	49,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	51,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	52,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	52,  // 11: muster.v1.ProcReport.recovered_actors:type_name -> muster.v1.FailedActor
-	49,  // 12: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	46,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	47,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	48,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	49,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	50,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	51,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	50,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	46,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	50,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	52,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	53,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	53,  // 11: muster.v1.ProcReport.recovered_actors:type_name -> muster.v1.FailedActor
+	50,  // 12: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,   // 13: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	53,  // 14: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	54,  // 14: muster.v1.Verdict.status:type_name -> muster.v1.Status
 	37,  // 15: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	49,  // 16: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	50,  // 16: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22,  // 17: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,   // 18: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10,  // 19: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	49,  // 20: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	54,  // 21: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	55,  // 22: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	56,  // 23: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	57,  // 24: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	58,  // 25: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	59,  // 26: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	60,  // 27: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	49,  // 28: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	49,  // 29: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	60,  // 30: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	49,  // 31: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	61,  // 32: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	49,  // 33: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
-	14,  // 34: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	49,  // 35: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
-	15,  // 36: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	62,  // 37: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
-	49,  // 38: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	63,  // 39: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	49,  // 40: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	38,  // 41: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	9,   // 42: muster.v1.Notices.prefetch:type_name -> muster.v1.SpawnOrder
-	49,  // 43: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	49,  // 44: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	61,  // 45: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	60,  // 46: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
-	21,  // 47: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27,  // 48: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23,  // 49: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11,  // 50: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12,  // 51: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13,  // 52: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	64,  // 53: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	49,  // 54: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	49,  // 55: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25,  // 56: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19,  // 57: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	49,  // 58: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	65,  // 59: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	66,  // 60: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	53,  // 61: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	49,  // 62: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28,  // 63: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	39,  // 64: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
-	40,  // 65: muster.v1.Confirm.prefetched:type_name -> muster.v1.Confirm.Prefetched
-	24,  // 66: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30,  // 67: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27,  // 68: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23,  // 69: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11,  // 70: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12,  // 71: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	67,  // 72: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	68,  // 73: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	69,  // 74: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13,  // 75: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18,  // 76: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	70,  // 77: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	71,  // 78: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	72,  // 79: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	64,  // 80: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
-	5,   // 81: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,   // 82: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31,  // 83: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	41,  // 84: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	44,  // 85: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
-	35,  // 86: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34,  // 87: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,   // 88: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	73,  // 89: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	74,  // 90: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	67,  // 91: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	68,  // 92: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	75,  // 93: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26,  // 94: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16,  // 95: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33,  // 96: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	76,  // 97: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	77,  // 98: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17,  // 99: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	78,  // 100: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	79,  // 101: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	36,  // 102: muster.v1.SessionResponse.settings:type_name -> muster.v1.MemberSettings
-	7,   // 103: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	36,  // 104: muster.v1.Welcome.settings:type_name -> muster.v1.MemberSettings
-	49,  // 105: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
-	80,  // 106: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	43,  // 107: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	81,  // 108: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	82,  // 109: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
-	42,  // 110: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
-	111, // [111:111] is the sub-list for method output_type
-	111, // [111:111] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	50,  // 20: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	55,  // 21: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	56,  // 22: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	57,  // 23: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	58,  // 24: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	59,  // 25: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	60,  // 26: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	61,  // 27: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	38,  // 28: muster.v1.SpawnOrder.pause:type_name -> muster.v1.SpawnOrder.Pause
+	50,  // 29: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	50,  // 30: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	61,  // 31: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	50,  // 32: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	62,  // 33: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	50,  // 34: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	14,  // 35: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
+	50,  // 36: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	15,  // 37: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
+	63,  // 38: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
+	50,  // 39: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	64,  // 40: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	50,  // 41: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	39,  // 42: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	9,   // 43: muster.v1.Notices.prefetch:type_name -> muster.v1.SpawnOrder
+	50,  // 44: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	50,  // 45: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	62,  // 46: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	61,  // 47: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	21,  // 48: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27,  // 49: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23,  // 50: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11,  // 51: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12,  // 52: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13,  // 53: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	65,  // 54: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	50,  // 55: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	50,  // 56: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25,  // 57: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19,  // 58: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	50,  // 59: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	66,  // 60: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	67,  // 61: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	54,  // 62: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	50,  // 63: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28,  // 64: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	40,  // 65: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
+	41,  // 66: muster.v1.Confirm.prefetched:type_name -> muster.v1.Confirm.Prefetched
+	24,  // 67: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30,  // 68: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27,  // 69: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23,  // 70: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11,  // 71: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12,  // 72: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	68,  // 73: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	69,  // 74: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	70,  // 75: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13,  // 76: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18,  // 77: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	71,  // 78: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	72,  // 79: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	73,  // 80: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	65,  // 81: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	5,   // 82: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,   // 83: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31,  // 84: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	42,  // 85: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	45,  // 86: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	35,  // 87: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34,  // 88: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,   // 89: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	74,  // 90: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	75,  // 91: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	68,  // 92: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	69,  // 93: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	76,  // 94: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26,  // 95: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16,  // 96: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33,  // 97: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	77,  // 98: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	78,  // 99: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17,  // 100: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	79,  // 101: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	80,  // 102: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	36,  // 103: muster.v1.SessionResponse.settings:type_name -> muster.v1.MemberSettings
+	7,   // 104: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	36,  // 105: muster.v1.Welcome.settings:type_name -> muster.v1.MemberSettings
+	50,  // 106: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
+	81,  // 107: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	44,  // 108: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	82,  // 109: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	83,  // 110: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
+	43,  // 111: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
+	112, // [112:112] is the sub-list for method output_type
+	112, // [112:112] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -5331,7 +5538,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   44,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

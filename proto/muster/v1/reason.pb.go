@@ -207,6 +207,11 @@ const (
 	// A condition: all ranks of an Unhealthy world have started, but it was not Live, since one of
 	// them failed first. Its eviction timeout applies, and not its start timeout.
 	Detail_CODE_ALL_STARTED Detail_Code = 760
+	// A refusal of a join: the caller has ranks from another cluster, and this cluster has never
+	// known it. The caller keeps those ranks, and tries again.
+	Detail_CODE_NEVER_KNOWN Detail_Code = 840
+	// A refusal: this new cluster was started to wait for a restore.
+	Detail_CODE_AWAITS_RESTORE Detail_Code = 841
 )
 
 // Enum value maps for Detail_Code.
@@ -225,6 +230,8 @@ var (
 		659: "CODE_STALLED",
 		660: "CODE_FRESH_TIME",
 		760: "CODE_ALL_STARTED",
+		840: "CODE_NEVER_KNOWN",
+		841: "CODE_AWAITS_RESTORE",
 	}
 	Detail_Code_value = map[string]int32{
 		"CODE_UNSPECIFIED":         0,
@@ -240,6 +247,8 @@ var (
 		"CODE_STALLED":             659,
 		"CODE_FRESH_TIME":          660,
 		"CODE_ALL_STARTED":         760,
+		"CODE_NEVER_KNOWN":         840,
+		"CODE_AWAITS_RESTORE":      841,
 	}
 )
 
@@ -287,7 +296,11 @@ type Refusal struct {
 	// With REASON_UNKNOWN_CALLER: the credential has ended. Otherwise this node may not have it yet.
 	Final bool `protobuf:"varint,6,opt,name=final,proto3" json:"final,omitempty"`
 	// Distinguishes refusals with the same reason.
-	Detail        *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail *Detail `protobuf:"bytes,650,opt,name=detail,proto3" json:"detail,omitempty"`
+	// With an unknown credential: see FindLeaderResponse.original_cluster_id.
+	OriginalClusterId string `protobuf:"bytes,800,opt,name=original_cluster_id,json=originalClusterId,proto3" json:"original_cluster_id,omitempty"`
+	// With an unknown credential: see FindLeaderResponse.is_leaderless.
+	IsLeaderless  bool `protobuf:"varint,801,opt,name=is_leaderless,json=isLeaderless,proto3" json:"is_leaderless,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -369,6 +382,20 @@ func (x *Refusal) GetDetail() *Detail {
 		return x.Detail
 	}
 	return nil
+}
+
+func (x *Refusal) GetOriginalClusterId() string {
+	if x != nil {
+		return x.OriginalClusterId
+	}
+	return ""
+}
+
+func (x *Refusal) GetIsLeaderless() bool {
+	if x != nil {
+		return x.IsLeaderless
+	}
+	return false
 }
 
 // Detail tells a program what the sentence beside it tells a person. Codes are stable, while
@@ -505,7 +532,7 @@ var File_muster_v1_reason_proto protoreflect.FileDescriptor
 
 const file_muster_v1_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/reason.proto\x12\tmuster.v1\"\xed\x01\n" +
+	"\x16muster/v1/reason.proto\x12\tmuster.v1\"\xc4\x02\n" +
 	"\aRefusal\x12)\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x11.muster.v1.ReasonR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -513,10 +540,12 @@ const file_muster_v1_reason_proto_rawDesc = "" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12-\n" +
 	"\x06leader\x18\x05 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12\x14\n" +
 	"\x05final\x18\x06 \x01(\bR\x05final\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\x86\x03\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\x12/\n" +
+	"\x13original_cluster_id\x18\xa0\x06 \x01(\tR\x11originalClusterId\x12$\n" +
+	"\ris_leaderless\x18\xa1\x06 \x01(\bR\fisLeaderless\"\xb7\x03\n" +
 	"\x06Detail\x12*\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x16.muster.v1.Detail.CodeR\x04code\x12\x12\n" +
-	"\x04args\x18\x02 \x03(\tR\x04args\"\xbb\x02\n" +
+	"\x04args\x18\x02 \x03(\tR\x04args\"\xec\x02\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x10CODE_NO_SUCH_JOB\x10\x8a\x05\x12\x16\n" +
@@ -530,7 +559,9 @@ const file_muster_v1_reason_proto_rawDesc = "" +
 	"\vCODE_PAUSES\x10\x92\x05\x12\x11\n" +
 	"\fCODE_STALLED\x10\x93\x05\x12\x14\n" +
 	"\x0fCODE_FRESH_TIME\x10\x94\x05\x12\x15\n" +
-	"\x10CODE_ALL_STARTED\x10\xf8\x05\"m\n" +
+	"\x10CODE_ALL_STARTED\x10\xf8\x05\x12\x15\n" +
+	"\x10CODE_NEVER_KNOWN\x10\xc8\x06\x12\x18\n" +
+	"\x13CODE_AWAITS_RESTORE\x10\xc9\x06\"m\n" +
 	"\n" +
 	"LeaderHint\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +

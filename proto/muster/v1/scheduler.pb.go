@@ -993,6 +993,7 @@ type DeferRequest struct {
 	//	*DeferRequest_Release_
 	//	*DeferRequest_BeginUnixMs
 	//	*DeferRequest_DropDependencies_
+	//	*DeferRequest_ReleaseRestored_
 	Change        isDeferRequest_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1099,6 +1100,15 @@ func (x *DeferRequest) GetDropDependencies() *DeferRequest_DropDependencies {
 	return nil
 }
 
+func (x *DeferRequest) GetReleaseRestored() *DeferRequest_ReleaseRestored {
+	if x != nil {
+		if x, ok := x.Change.(*DeferRequest_ReleaseRestored_); ok {
+			return x.ReleaseRestored
+		}
+	}
+	return nil
+}
+
 type isDeferRequest_Change interface {
 	isDeferRequest_Change()
 }
@@ -1124,6 +1134,11 @@ type DeferRequest_DropDependencies_ struct {
 	DropDependencies *DeferRequest_DropDependencies `protobuf:"bytes,7,opt,name=drop_dependencies,json=dropDependencies,proto3,oneof"`
 }
 
+type DeferRequest_ReleaseRestored_ struct {
+	// Release all jobs that a restore has held, and that the caller may change. `name` is empty.
+	ReleaseRestored *DeferRequest_ReleaseRestored `protobuf:"bytes,840,opt,name=release_restored,json=releaseRestored,proto3,oneof"`
+}
+
 func (*DeferRequest_Hold) isDeferRequest_Change() {}
 
 func (*DeferRequest_Release_) isDeferRequest_Change() {}
@@ -1131,6 +1146,8 @@ func (*DeferRequest_Release_) isDeferRequest_Change() {}
 func (*DeferRequest_BeginUnixMs) isDeferRequest_Change() {}
 
 func (*DeferRequest_DropDependencies_) isDeferRequest_Change() {}
+
+func (*DeferRequest_ReleaseRestored_) isDeferRequest_Change() {}
 
 // DeferResponse reports the change.
 type DeferResponse struct {
@@ -1142,7 +1159,11 @@ type DeferResponse struct {
 	// For a whole array: number of tasks that keep a hold which the caller may not change.
 	Kept uint32 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
 	// The state's number after this request.
-	Number        uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	// With `release_restored`: number of the jobs that were released.
+	Released uint32 `protobuf:"varint,840,opt,name=released,proto3" json:"released,omitempty"`
+	// With `release_restored`: as RestoreStateResponse.unconfirmed, for the jobs of the caller.
+	Unconfirmed   uint32 `protobuf:"varint,841,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1201,6 +1222,20 @@ func (x *DeferResponse) GetKept() uint32 {
 func (x *DeferResponse) GetNumber() uint64 {
 	if x != nil {
 		return x.Number
+	}
+	return 0
+}
+
+func (x *DeferResponse) GetReleased() uint32 {
+	if x != nil {
+		return x.Released
+	}
+	return 0
+}
+
+func (x *DeferResponse) GetUnconfirmed() uint32 {
+	if x != nil {
+		return x.Unconfirmed
 	}
 	return 0
 }
@@ -2357,7 +2392,7 @@ type Grow struct {
 	// Number of the host for each further place, at most 2,048; empty = the world keeps its size.
 	Hosts []uint32 `protobuf:"varint,5,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
 	// If present, the command only states whether the world would get other hosts at once, if it left
-	// those whose drain is planned. The world need not be elastic.
+	// those that are lost or whose drain is planned. The world need not be elastic.
 	HasRoomToMove *bool `protobuf:"varint,460,opt,name=has_room_to_move,json=hasRoomToMove,proto3,oneof" json:"has_room_to_move,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2665,6 +2700,43 @@ func (*DeferRequest_DropDependencies) Descriptor() ([]byte, []int) {
 	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12, 1}
 }
 
+// ReleaseRestored removes the holds that have Hold.by_restore.
+type DeferRequest_ReleaseRestored struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeferRequest_ReleaseRestored) Reset() {
+	*x = DeferRequest_ReleaseRestored{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeferRequest_ReleaseRestored) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeferRequest_ReleaseRestored) ProtoMessage() {}
+
+func (x *DeferRequest_ReleaseRestored) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeferRequest_ReleaseRestored.ProtoReflect.Descriptor instead.
+func (*DeferRequest_ReleaseRestored) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12, 2}
+}
+
 // Holder is an owner whose jobs have GPUs.
 type GPUHolders_Holder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2678,7 +2750,7 @@ type GPUHolders_Holder struct {
 
 func (x *GPUHolders_Holder) Reset() {
 	*x = GPUHolders_Holder{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[30]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2690,7 +2762,7 @@ func (x *GPUHolders_Holder) String() string {
 func (*GPUHolders_Holder) ProtoMessage() {}
 
 func (x *GPUHolders_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[30]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2805,7 @@ type GPUFindings_Idle struct {
 
 func (x *GPUFindings_Idle) Reset() {
 	*x = GPUFindings_Idle{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[31]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2745,7 +2817,7 @@ func (x *GPUFindings_Idle) String() string {
 func (*GPUFindings_Idle) ProtoMessage() {}
 
 func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[31]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2936,7 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\bpriority\x18\x03 \x01(\x05R\bpriority\"D\n" +
 	"\x13SetPriorityResponse\x12\x15\n" +
 	"\x06is_job\x18\x01 \x01(\bR\x05isJob\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\x91\x03\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\xfb\x03\n" +
 	"\fDeferRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x13\n" +
 	"\x04name\x18\xc7\x05 \x01(\tR\x04name\x12\x1e\n" +
@@ -2875,15 +2947,19 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x04hold\x18\x04 \x01(\v2\x0f.muster.v1.HoldH\x00R\x04hold\x12;\n" +
 	"\arelease\x18\x05 \x01(\v2\x1f.muster.v1.DeferRequest.ReleaseH\x00R\arelease\x12$\n" +
 	"\rbegin_unix_ms\x18\x06 \x01(\x03H\x00R\vbeginUnixMs\x12W\n" +
-	"\x11drop_dependencies\x18\a \x01(\v2(.muster.v1.DeferRequest.DropDependenciesH\x00R\x10dropDependencies\x1a\t\n" +
+	"\x11drop_dependencies\x18\a \x01(\v2(.muster.v1.DeferRequest.DropDependenciesH\x00R\x10dropDependencies\x12U\n" +
+	"\x10release_restored\x18\xc8\x06 \x01(\v2'.muster.v1.DeferRequest.ReleaseRestoredH\x00R\x0freleaseRestored\x1a\t\n" +
 	"\aRelease\x1a\x12\n" +
-	"\x10DropDependenciesB\b\n" +
-	"\x06change\"o\n" +
+	"\x10DropDependencies\x1a\x11\n" +
+	"\x0fReleaseRestoredB\b\n" +
+	"\x06change\"\xaf\x01\n" +
 	"\rDeferResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\rR\x04kept\x12\x16\n" +
-	"\x06number\x18\x04 \x01(\x04R\x06number\"\x95\x02\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x1b\n" +
+	"\breleased\x18\xc8\x06 \x01(\rR\breleased\x12!\n" +
+	"\vunconfirmed\x18\xc9\x06 \x01(\rR\vunconfirmed\"\x95\x02\n" +
 	"\fQueueRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -3030,7 +3106,7 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_muster_v1_scheduler_proto_goTypes = []any{
 	(Postpone_Hosts)(0),                   // 0: muster.v1.Postpone.Hosts
 	(*TeamLimits)(nil),                    // 1: muster.v1.TeamLimits
@@ -3063,60 +3139,62 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*SetTeamRequest_Allow)(nil),          // 28: muster.v1.SetTeamRequest.Allow
 	(*DeferRequest_Release)(nil),          // 29: muster.v1.DeferRequest.Release
 	(*DeferRequest_DropDependencies)(nil), // 30: muster.v1.DeferRequest.DropDependencies
-	(*GPUHolders_Holder)(nil),             // 31: muster.v1.GPUHolders.Holder
-	(*GPUFindings_Idle)(nil),              // 32: muster.v1.GPUFindings.Idle
-	(*RequestMeta)(nil),                   // 33: muster.v1.RequestMeta
-	(*Staleness)(nil),                     // 34: muster.v1.Staleness
-	(*Hold)(nil),                          // 35: muster.v1.Hold
-	(*TimelineRequest)(nil),               // 36: muster.v1.TimelineRequest
-	(*ForecastStatus)(nil),                // 37: muster.v1.ForecastStatus
-	(*Timeline)(nil),                      // 38: muster.v1.Timeline
-	(*Forecast)(nil),                      // 39: muster.v1.Forecast
-	(JobSummary_Obstacle)(0),              // 40: muster.v1.JobSummary.Obstacle
-	(JobSummary_Shortage)(0),              // 41: muster.v1.JobSummary.Shortage
-	(*TimeAccount)(nil),                   // 42: muster.v1.TimeAccount
+	(*DeferRequest_ReleaseRestored)(nil),  // 31: muster.v1.DeferRequest.ReleaseRestored
+	(*GPUHolders_Holder)(nil),             // 32: muster.v1.GPUHolders.Holder
+	(*GPUFindings_Idle)(nil),              // 33: muster.v1.GPUFindings.Idle
+	(*RequestMeta)(nil),                   // 34: muster.v1.RequestMeta
+	(*Staleness)(nil),                     // 35: muster.v1.Staleness
+	(*Hold)(nil),                          // 36: muster.v1.Hold
+	(*TimelineRequest)(nil),               // 37: muster.v1.TimelineRequest
+	(*ForecastStatus)(nil),                // 38: muster.v1.ForecastStatus
+	(*Timeline)(nil),                      // 39: muster.v1.Timeline
+	(*Forecast)(nil),                      // 40: muster.v1.Forecast
+	(JobSummary_Obstacle)(0),              // 41: muster.v1.JobSummary.Obstacle
+	(JobSummary_Shortage)(0),              // 42: muster.v1.JobSummary.Shortage
+	(*TimeAccount)(nil),                   // 43: muster.v1.TimeAccount
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.TeamLimits.allowances:type_name -> muster.v1.UserAllowance
 	1,  // 1: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	33, // 2: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	34, // 2: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 3: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
 	28, // 4: muster.v1.SetTeamRequest.allow:type_name -> muster.v1.SetTeamRequest.Allow
 	8,  // 5: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
 	8,  // 6: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	34, // 7: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	35, // 7: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 8: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	33, // 9: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
-	33, // 10: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
-	33, // 11: muster.v1.DeferRequest.meta:type_name -> muster.v1.RequestMeta
-	35, // 12: muster.v1.DeferRequest.hold:type_name -> muster.v1.Hold
+	34, // 9: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	34, // 10: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
+	34, // 11: muster.v1.DeferRequest.meta:type_name -> muster.v1.RequestMeta
+	36, // 12: muster.v1.DeferRequest.hold:type_name -> muster.v1.Hold
 	29, // 13: muster.v1.DeferRequest.release:type_name -> muster.v1.DeferRequest.Release
 	30, // 14: muster.v1.DeferRequest.drop_dependencies:type_name -> muster.v1.DeferRequest.DropDependencies
-	36, // 15: muster.v1.QueueRequest.timeline:type_name -> muster.v1.TimelineRequest
-	18, // 16: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	37, // 17: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
-	17, // 18: muster.v1.QueueResponse.holders:type_name -> muster.v1.GPUHolders
-	18, // 19: muster.v1.QueueResponse.deferred:type_name -> muster.v1.QueuedWorld
-	38, // 20: muster.v1.QueueResponse.timeline:type_name -> muster.v1.Timeline
-	31, // 21: muster.v1.GPUHolders.holders:type_name -> muster.v1.GPUHolders.Holder
-	39, // 22: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
-	40, // 23: muster.v1.QueuedWorld.obstacle:type_name -> muster.v1.JobSummary.Obstacle
-	41, // 24: muster.v1.QueuedWorld.shortage:type_name -> muster.v1.JobSummary.Shortage
-	42, // 25: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
-	32, // 26: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
-	19, // 27: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
-	19, // 28: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	19, // 29: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	34, // 30: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	23, // 31: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	23, // 32: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	23, // 33: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 34: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	31, // 15: muster.v1.DeferRequest.release_restored:type_name -> muster.v1.DeferRequest.ReleaseRestored
+	37, // 16: muster.v1.QueueRequest.timeline:type_name -> muster.v1.TimelineRequest
+	18, // 17: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
+	38, // 18: muster.v1.QueueResponse.forecast_status:type_name -> muster.v1.ForecastStatus
+	17, // 19: muster.v1.QueueResponse.holders:type_name -> muster.v1.GPUHolders
+	18, // 20: muster.v1.QueueResponse.deferred:type_name -> muster.v1.QueuedWorld
+	39, // 21: muster.v1.QueueResponse.timeline:type_name -> muster.v1.Timeline
+	32, // 22: muster.v1.GPUHolders.holders:type_name -> muster.v1.GPUHolders.Holder
+	40, // 23: muster.v1.QueuedWorld.forecast:type_name -> muster.v1.Forecast
+	41, // 24: muster.v1.QueuedWorld.obstacle:type_name -> muster.v1.JobSummary.Obstacle
+	42, // 25: muster.v1.QueuedWorld.shortage:type_name -> muster.v1.JobSummary.Shortage
+	43, // 26: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
+	33, // 27: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
+	19, // 28: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
+	19, // 29: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	19, // 30: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	35, // 31: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	23, // 32: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	23, // 33: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	23, // 34: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 35: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	36, // [36:36] is the sub-list for method output_type
+	36, // [36:36] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -3137,6 +3215,7 @@ func file_muster_v1_scheduler_proto_init() {
 		(*DeferRequest_Release_)(nil),
 		(*DeferRequest_BeginUnixMs)(nil),
 		(*DeferRequest_DropDependencies_)(nil),
+		(*DeferRequest_ReleaseRestored_)(nil),
 	}
 	file_muster_v1_scheduler_proto_msgTypes[25].OneofWrappers = []any{}
 	file_muster_v1_scheduler_proto_msgTypes[27].OneofWrappers = []any{}
@@ -3146,7 +3225,7 @@ func file_muster_v1_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -78,6 +78,112 @@ func (WorldRecord_Regrouping) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 0}
 }
 
+// AfterRestore is why a restored world starts no rank.
+type WorldRecord_AfterRestore int32
+
+const (
+	// Nothing: the world may start ranks.
+	WorldRecord_AFTER_RESTORE_UNSPECIFIED WorldRecord_AfterRestore = 0
+	// Its hosts have yet to show that they still have the runs of the backup.
+	WorldRecord_AFTER_RESTORE_UNCONFIRMED WorldRecord_AfterRestore = 1
+	// It may have run since the backup, and waits for the end of its hold.
+	WorldRecord_AFTER_RESTORE_HELD WorldRecord_AfterRestore = 2
+)
+
+// Enum value maps for WorldRecord_AfterRestore.
+var (
+	WorldRecord_AfterRestore_name = map[int32]string{
+		0: "AFTER_RESTORE_UNSPECIFIED",
+		1: "AFTER_RESTORE_UNCONFIRMED",
+		2: "AFTER_RESTORE_HELD",
+	}
+	WorldRecord_AfterRestore_value = map[string]int32{
+		"AFTER_RESTORE_UNSPECIFIED": 0,
+		"AFTER_RESTORE_UNCONFIRMED": 1,
+		"AFTER_RESTORE_HELD":        2,
+	}
+)
+
+func (x WorldRecord_AfterRestore) Enum() *WorldRecord_AfterRestore {
+	p := new(WorldRecord_AfterRestore)
+	*p = x
+	return p
+}
+
+func (x WorldRecord_AfterRestore) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WorldRecord_AfterRestore) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_snapshot_proto_enumTypes[1].Descriptor()
+}
+
+func (WorldRecord_AfterRestore) Type() protoreflect.EnumType {
+	return &file_muster_v1_snapshot_proto_enumTypes[1]
+}
+
+func (x WorldRecord_AfterRestore) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WorldRecord_AfterRestore.Descriptor instead.
+func (WorldRecord_AfterRestore) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 1}
+}
+
+// Restore says how far the wait after a restore has come.
+type Predecessor_Restore int32
+
+const (
+	// The runs are known.
+	Predecessor_RESTORE_UNSPECIFIED Predecessor_Restore = 0
+	// Runs may have begun since the backup. All hosts have a lease to report them.
+	Predecessor_RESTORE_AWAITS_REPORTS Predecessor_Restore = 1
+	// Some host has not done that.
+	Predecessor_RESTORE_AWAITS_LOST_HOSTS Predecessor_Restore = 2
+)
+
+// Enum value maps for Predecessor_Restore.
+var (
+	Predecessor_Restore_name = map[int32]string{
+		0: "RESTORE_UNSPECIFIED",
+		1: "RESTORE_AWAITS_REPORTS",
+		2: "RESTORE_AWAITS_LOST_HOSTS",
+	}
+	Predecessor_Restore_value = map[string]int32{
+		"RESTORE_UNSPECIFIED":       0,
+		"RESTORE_AWAITS_REPORTS":    1,
+		"RESTORE_AWAITS_LOST_HOSTS": 2,
+	}
+)
+
+func (x Predecessor_Restore) Enum() *Predecessor_Restore {
+	p := new(Predecessor_Restore)
+	*p = x
+	return p
+}
+
+func (x Predecessor_Restore) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Predecessor_Restore) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_snapshot_proto_enumTypes[2].Descriptor()
+}
+
+func (Predecessor_Restore) Type() protoreflect.EnumType {
+	return &file_muster_v1_snapshot_proto_enumTypes[2]
+}
+
+func (x Predecessor_Restore) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Predecessor_Restore.Descriptor instead.
+func (Predecessor_Restore) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14, 0}
+}
+
 // Room is the prospect of the world for other hosts.
 type PlannedMove_Room int32
 
@@ -115,11 +221,11 @@ func (x PlannedMove_Room) String() string {
 }
 
 func (PlannedMove_Room) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_snapshot_proto_enumTypes[1].Descriptor()
+	return file_muster_v1_snapshot_proto_enumTypes[3].Descriptor()
 }
 
 func (PlannedMove_Room) Type() protoreflect.EnumType {
-	return &file_muster_v1_snapshot_proto_enumTypes[1]
+	return &file_muster_v1_snapshot_proto_enumTypes[3]
 }
 
 func (x PlannedMove_Room) Number() protoreflect.EnumNumber {
@@ -128,7 +234,7 @@ func (x PlannedMove_Room) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PlannedMove_Room.Descriptor instead.
 func (PlannedMove_Room) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16, 0}
 }
 
 // Activity is what a world does.
@@ -172,11 +278,11 @@ func (x Ledger_Activity) String() string {
 }
 
 func (Ledger_Activity) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_snapshot_proto_enumTypes[2].Descriptor()
+	return file_muster_v1_snapshot_proto_enumTypes[4].Descriptor()
 }
 
 func (Ledger_Activity) Type() protoreflect.EnumType {
-	return &file_muster_v1_snapshot_proto_enumTypes[2]
+	return &file_muster_v1_snapshot_proto_enumTypes[4]
 }
 
 func (x Ledger_Activity) Number() protoreflect.EnumNumber {
@@ -185,7 +291,7 @@ func (x Ledger_Activity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Ledger_Activity.Descriptor instead.
 func (Ledger_Activity) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{27, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // SnapshotHeader is the first frame of a state file. Raft snapshots and saved states have the same
@@ -1158,8 +1264,10 @@ type JobRecord struct {
 	Deferral *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	// The owner's time limit for each role, without a priority. Empty if the spec has that choice.
 	SubmittedLimits []*WorldRecord_Submitted `protobuf:"bytes,712,rep,name=submitted_limits,json=submittedLimits,proto3" json:"submitted_limits,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// As WorldRecord.from_non_admin.
+	FromNonAdmin  bool `protobuf:"varint,850,opt,name=from_non_admin,json=fromNonAdmin,proto3" json:"from_non_admin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobRecord) Reset() {
@@ -1428,6 +1536,13 @@ func (x *JobRecord) GetSubmittedLimits() []*WorldRecord_Submitted {
 		return x.SubmittedLimits
 	}
 	return nil
+}
+
+func (x *JobRecord) GetFromNonAdmin() bool {
+	if x != nil {
+		return x.FromNonAdmin
+	}
+	return false
 }
 
 // TaskHosts records how the tasks of an array have ended on each host.
@@ -1707,7 +1822,11 @@ type CoreRecord struct {
 	// Absent = all receivers have got their events, or still can.
 	NotifyLoss *NotifyLoss `protobuf:"bytes,241,opt,name=notify_loss,json=notifyLoss,proto3" json:"notify_loss,omitempty"`
 	// The same for mail: `events` counts mails, and `world` names the job. Absent = none was lost.
-	MailLoss      *NotifyLoss `protobuf:"bytes,700,opt,name=mail_loss,json=mailLoss,proto3" json:"mail_loss,omitempty"`
+	MailLoss *NotifyLoss `protobuf:"bytes,700,opt,name=mail_loss,json=mailLoss,proto3" json:"mail_loss,omitempty"`
+	// Clock at which the latest grace began, nanoseconds; 0 before version 8.
+	GraceBeganNs int64 `protobuf:"varint,800,opt,name=grace_began_ns,json=graceBeganNs,proto3" json:"grace_began_ns,omitempty"`
+	// An operator has said that the cluster is new, so it admits hosts with ranks of another cluster.
+	IsDeclaredNew bool `protobuf:"varint,840,opt,name=is_declared_new,json=isDeclaredNew,proto3" json:"is_declared_new,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1945,6 +2064,20 @@ func (x *CoreRecord) GetMailLoss() *NotifyLoss {
 	return nil
 }
 
+func (x *CoreRecord) GetGraceBeganNs() int64 {
+	if x != nil {
+		return x.GraceBeganNs
+	}
+	return 0
+}
+
+func (x *CoreRecord) GetIsDeclaredNew() bool {
+	if x != nil {
+		return x.IsDeclaredNew
+	}
+	return false
+}
+
 // NotifyLoss is the latest loss of events that were meant for a receiver.
 type NotifyLoss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2101,8 +2234,10 @@ type Backlog struct {
 	Events []*Event `protobuf:"bytes,7,rep,name=events,proto3" json:"events,omitempty"`
 	// When the world was forgotten, in Unix milliseconds.
 	ForgottenUnixMs int64 `protobuf:"varint,8,opt,name=forgotten_unix_ms,json=forgottenUnixMs,proto3" json:"forgotten_unix_ms,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// As WorldRecord.from_non_admin.
+	FromNonAdmin  bool `protobuf:"varint,850,opt,name=from_non_admin,json=fromNonAdmin,proto3" json:"from_non_admin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Backlog) Reset() {
@@ -2189,6 +2324,13 @@ func (x *Backlog) GetForgottenUnixMs() int64 {
 		return x.ForgottenUnixMs
 	}
 	return 0
+}
+
+func (x *Backlog) GetFromNonAdmin() bool {
+	if x != nil {
+		return x.FromNonAdmin
+	}
+	return false
 }
 
 // WorldRecord is a world. Its members have ProcRecords.
@@ -2399,8 +2541,27 @@ type WorldRecord struct {
 	Deferral *Deferral `protobuf:"bytes,711,opt,name=deferral,proto3" json:"deferral,omitempty"`
 	// The last attempt in which the end of a deferral has sent it to the back of the queue.
 	DeferredAttempt uint32 `protobuf:"varint,712,opt,name=deferred_attempt,json=deferredAttempt,proto3" json:"deferred_attempt,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// No rank starts while it has any. At most 33.
+	Predecessors []*Predecessor `protobuf:"bytes,800,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
+	// It was created or has ordered ranks under rules of version 8 or later, so it has their waits
+	// for lost hosts.
+	WaitsForHosts bool `protobuf:"varint,801,opt,name=waits_for_hosts,json=waitsForHosts,proto3" json:"waits_for_hosts,omitempty"`
+	// It keeps its lost hosts until the scheduler has found room for its next attempt.
+	AwaitsRoom bool `protobuf:"varint,802,opt,name=awaits_room,json=awaitsRoom,proto3" json:"awaits_room,omitempty"`
+	// Clock at which a rank last went on after a pause, nanoseconds; 0 if none has.
+	ResumedNs int64 `protobuf:"varint,803,opt,name=resumed_ns,json=resumedNs,proto3" json:"resumed_ns,omitempty"`
+	// The length of that pause, in nanoseconds.
+	PausedNs int64 `protobuf:"varint,804,opt,name=paused_ns,json=pausedNs,proto3" json:"paused_ns,omitempty"`
+	// Number at which some of its ranks were last restarted without a stop.
+	RestartedInPlace uint64 `protobuf:"varint,805,opt,name=restarted_in_place,json=restartedInPlace,proto3" json:"restarted_in_place,omitempty"`
+	// Why it starts no rank, even on the hosts that it has.
+	AfterRestore WorldRecord_AfterRestore `protobuf:"varint,840,opt,name=after_restore,json=afterRestore,proto3,enum=muster.v1.WorldRecord_AfterRestore" json:"after_restore,omitempty"`
+	// The version of the rules under which it or its job was submitted; 0 before version 8.
+	Rules uint32 `protobuf:"varint,850,opt,name=rules,proto3" json:"rules,omitempty"`
+	// Its submitter was no administrator. Never set before rules of version 8.
+	FromNonAdmin  bool `protobuf:"varint,851,opt,name=from_non_admin,json=fromNonAdmin,proto3" json:"from_non_admin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -3119,6 +3280,152 @@ func (x *WorldRecord) GetDeferredAttempt() uint32 {
 	return 0
 }
 
+func (x *WorldRecord) GetPredecessors() []*Predecessor {
+	if x != nil {
+		return x.Predecessors
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetWaitsForHosts() bool {
+	if x != nil {
+		return x.WaitsForHosts
+	}
+	return false
+}
+
+func (x *WorldRecord) GetAwaitsRoom() bool {
+	if x != nil {
+		return x.AwaitsRoom
+	}
+	return false
+}
+
+func (x *WorldRecord) GetResumedNs() int64 {
+	if x != nil {
+		return x.ResumedNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetPausedNs() int64 {
+	if x != nil {
+		return x.PausedNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetRestartedInPlace() uint64 {
+	if x != nil {
+		return x.RestartedInPlace
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetAfterRestore() WorldRecord_AfterRestore {
+	if x != nil {
+		return x.AfterRestore
+	}
+	return WorldRecord_AFTER_RESTORE_UNSPECIFIED
+}
+
+func (x *WorldRecord) GetRules() uint32 {
+	if x != nil {
+		return x.Rules
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetFromNonAdmin() bool {
+	if x != nil {
+		return x.FromNonAdmin
+	}
+	return false
+}
+
+// Predecessor stands for the runs of a world that the state has given up on one host, and that may
+// still execute there.
+type Predecessor struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of the host; absent if it is unknown, or if the runs are on several hosts.
+	Host *uint32 `protobuf:"varint,1,opt,name=host,proto3,oneof" json:"host,omitempty"`
+	// A hash of the key of its agent; 0 if that is unknown, too.
+	Agent uint64 `protobuf:"fixed64,2,opt,name=agent,proto3" json:"agent,omitempty"`
+	// Clock by which the runs are paused, unless their host has had no leader; nanoseconds.
+	PausedByNs int64 `protobuf:"varint,3,opt,name=paused_by_ns,json=pausedByNs,proto3" json:"paused_by_ns,omitempty"`
+	// The lease of the host, in nanoseconds.
+	LeaseNs int64 `protobuf:"varint,4,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
+	// Only without `host`.
+	Restore       Predecessor_Restore `protobuf:"varint,5,opt,name=restore,proto3,enum=muster.v1.Predecessor_Restore" json:"restore,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Predecessor) Reset() {
+	*x = Predecessor{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Predecessor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Predecessor) ProtoMessage() {}
+
+func (x *Predecessor) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Predecessor.ProtoReflect.Descriptor instead.
+func (*Predecessor) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Predecessor) GetHost() uint32 {
+	if x != nil && x.Host != nil {
+		return *x.Host
+	}
+	return 0
+}
+
+func (x *Predecessor) GetAgent() uint64 {
+	if x != nil {
+		return x.Agent
+	}
+	return 0
+}
+
+func (x *Predecessor) GetPausedByNs() int64 {
+	if x != nil {
+		return x.PausedByNs
+	}
+	return 0
+}
+
+func (x *Predecessor) GetLeaseNs() int64 {
+	if x != nil {
+		return x.LeaseNs
+	}
+	return 0
+}
+
+func (x *Predecessor) GetRestore() Predecessor_Restore {
+	if x != nil {
+		return x.Restore
+	}
+	return Predecessor_RESTORE_UNSPECIFIED
+}
+
 // LateHosts are the hosts that have refused a world, since their machines were still starting.
 type LateHosts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3138,7 +3445,7 @@ type LateHosts struct {
 
 func (x *LateHosts) Reset() {
 	*x = LateHosts{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3457,7 @@ func (x *LateHosts) String() string {
 func (*LateHosts) ProtoMessage() {}
 
 func (x *LateHosts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3470,7 @@ func (x *LateHosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateHosts.ProtoReflect.Descriptor instead.
 func (*LateHosts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LateHosts) GetHosts() []uint32 {
@@ -3220,7 +3527,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3539,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3552,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PlannedMove) GetDeadlineNs() int64 {
@@ -3298,7 +3605,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3310,7 +3617,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3323,7 +3630,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -3366,7 +3673,7 @@ type Growth struct {
 
 func (x *Growth) Reset() {
 	*x = Growth{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3378,7 +3685,7 @@ func (x *Growth) String() string {
 func (*Growth) ProtoMessage() {}
 
 func (x *Growth) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3391,7 +3698,7 @@ func (x *Growth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Growth.ProtoReflect.Descriptor instead.
 func (*Growth) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Growth) GetHosts() []uint32 {
@@ -3444,7 +3751,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3763,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3776,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -3520,7 +3827,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3839,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3852,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -3623,7 +3930,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3635,7 +3942,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3648,7 +3955,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -3709,7 +4016,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3721,7 +4028,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3734,7 +4041,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -3809,7 +4116,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3821,7 +4128,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3834,7 +4141,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -3934,7 +4241,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3946,7 +4253,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4266,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -4120,7 +4427,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4132,7 +4439,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4145,7 +4452,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -4241,7 +4548,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4253,7 +4560,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4266,7 +4573,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -4381,7 +4688,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4393,7 +4700,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4406,7 +4713,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -4476,7 +4783,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4488,7 +4795,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4501,7 +4808,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Ledger) GetCharged() *TimeAccount {
@@ -4579,7 +4886,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4591,7 +4898,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4669,7 +4976,7 @@ type JobRecord_Past struct {
 
 func (x *JobRecord_Past) Reset() {
 	*x = JobRecord_Past{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4681,7 +4988,7 @@ func (x *JobRecord_Past) String() string {
 func (*JobRecord_Past) ProtoMessage() {}
 
 func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4777,7 +5084,7 @@ type JobRecord_Episode struct {
 
 func (x *JobRecord_Episode) Reset() {
 	*x = JobRecord_Episode{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4789,7 +5096,7 @@ func (x *JobRecord_Episode) String() string {
 func (*JobRecord_Episode) ProtoMessage() {}
 
 func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4846,7 +5153,7 @@ type JobRecord_Failure struct {
 
 func (x *JobRecord_Failure) Reset() {
 	*x = JobRecord_Failure{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4858,7 +5165,7 @@ func (x *JobRecord_Failure) String() string {
 func (*JobRecord_Failure) ProtoMessage() {}
 
 func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4903,7 +5210,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4915,7 +5222,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4969,7 +5276,7 @@ type JobRecord_Terms struct {
 
 func (x *JobRecord_Terms) Reset() {
 	*x = JobRecord_Terms{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4981,7 +5288,7 @@ func (x *JobRecord_Terms) String() string {
 func (*JobRecord_Terms) ProtoMessage() {}
 
 func (x *JobRecord_Terms) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5038,7 +5345,7 @@ type TaskHosts_Failing struct {
 
 func (x *TaskHosts_Failing) Reset() {
 	*x = TaskHosts_Failing{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5050,7 +5357,7 @@ func (x *TaskHosts_Failing) String() string {
 func (*TaskHosts_Failing) ProtoMessage() {}
 
 func (x *TaskHosts_Failing) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5097,7 +5404,7 @@ type Outbox_Item struct {
 
 func (x *Outbox_Item) Reset() {
 	*x = Outbox_Item{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5416,7 @@ func (x *Outbox_Item) String() string {
 func (*Outbox_Item) ProtoMessage() {}
 
 func (x *Outbox_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5170,7 +5477,7 @@ type WorldRecord_Submitted struct {
 
 func (x *WorldRecord_Submitted) Reset() {
 	*x = WorldRecord_Submitted{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5182,7 +5489,7 @@ func (x *WorldRecord_Submitted) String() string {
 func (*WorldRecord_Submitted) ProtoMessage() {}
 
 func (x *WorldRecord_Submitted) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[36]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5243,7 +5550,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5255,7 +5562,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[37]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5268,7 +5575,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -5320,7 +5627,7 @@ type Ledger_Reporter struct {
 
 func (x *Ledger_Reporter) Reset() {
 	*x = Ledger_Reporter{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[38]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5332,7 +5639,7 @@ func (x *Ledger_Reporter) String() string {
 func (*Ledger_Reporter) ProtoMessage() {}
 
 func (x *Ledger_Reporter) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[38]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5345,7 +5652,7 @@ func (x *Ledger_Reporter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Reporter.ProtoReflect.Descriptor instead.
 func (*Ledger_Reporter) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{27, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *Ledger_Reporter) GetRank() uint32 {
@@ -5463,7 +5770,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12$\n" +
 	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x12\x1c\n" +
-	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\x96\x12\n" +
+	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\xbd\x12\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -5504,7 +5811,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x06outbox\x18\x94\x05 \x01(\v2\x11.muster.v1.OutboxR\x06outbox\x123\n" +
 	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x120\n" +
 	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\x12L\n" +
-	"\x10submitted_limits\x18\xc8\x05 \x03(\v2 .muster.v1.WorldRecord.SubmittedR\x0fsubmittedLimits\x1a\x99\x01\n" +
+	"\x10submitted_limits\x18\xc8\x05 \x03(\v2 .muster.v1.WorldRecord.SubmittedR\x0fsubmittedLimits\x12%\n" +
+	"\x0efrom_non_admin\x18\xd2\x06 \x01(\bR\ffromNonAdmin\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -5556,7 +5864,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aarchive\x18\x02 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\x12\x1c\n" +
 	"\tuploaders\x18\x03 \x03(\tR\tuploaders\x12\x17\n" +
 	"\aused_ns\x18\x04 \x01(\x03R\x06usedNs\x12\x1a\n" +
-	"\breleased\x18\x05 \x01(\bR\breleased\"\xd7\b\n" +
+	"\breleased\x18\x05 \x01(\bR\breleased\"\xa7\t\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -5595,7 +5903,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x0enotify_skipped\x18\xf0\x01 \x01(\x04R\rnotifySkipped\x127\n" +
 	"\vnotify_loss\x18\xf1\x01 \x01(\v2\x15.muster.v1.NotifyLossR\n" +
 	"notifyLoss\x123\n" +
-	"\tmail_loss\x18\xbc\x05 \x01(\v2\x15.muster.v1.NotifyLossR\bmailLoss\"i\n" +
+	"\tmail_loss\x18\xbc\x05 \x01(\v2\x15.muster.v1.NotifyLossR\bmailLoss\x12%\n" +
+	"\x0egrace_began_ns\x18\xa0\x06 \x01(\x03R\fgraceBeganNs\x12'\n" +
+	"\x0fis_declared_new\x18\xc8\x06 \x01(\bR\risDeclaredNew\"i\n" +
 	"\n" +
 	"NotifyLoss\x12\x16\n" +
 	"\x06events\x18\x01 \x01(\x04R\x06events\x12\x14\n" +
@@ -5610,7 +5920,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\boccasion\x18\x01 \x01(\x0e2\x18.muster.v1.Mail.OccasionR\boccasion\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x17\n" +
 	"\x06served\x18\xbc\x05 \x01(\rR\x06served\x12+\n" +
-	"\x11requeued_at_limit\x18\xbd\x05 \x01(\bR\x0frequeuedAtLimit\"\xf1\x01\n" +
+	"\x11requeued_at_limit\x18\xbd\x05 \x01(\bR\x0frequeuedAtLimit\"\x98\x02\n" +
 	"\aBacklog\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -5621,7 +5931,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xbd\x1f\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\x12%\n" +
+	"\x0efrom_non_admin\x18\xd2\x06 \x01(\bR\ffromNonAdmin\"\xa1#\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5740,7 +6051,18 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"late_hosts\x18\xbc\x05 \x01(\v2\x14.muster.v1.LateHostsR\tlateHosts\x123\n" +
 	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x120\n" +
 	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\x12*\n" +
-	"\x10deferred_attempt\x18\xc8\x05 \x01(\rR\x0fdeferredAttempt\x1a\xa1\x01\n" +
+	"\x10deferred_attempt\x18\xc8\x05 \x01(\rR\x0fdeferredAttempt\x12;\n" +
+	"\fpredecessors\x18\xa0\x06 \x03(\v2\x16.muster.v1.PredecessorR\fpredecessors\x12'\n" +
+	"\x0fwaits_for_hosts\x18\xa1\x06 \x01(\bR\rwaitsForHosts\x12 \n" +
+	"\vawaits_room\x18\xa2\x06 \x01(\bR\n" +
+	"awaitsRoom\x12\x1e\n" +
+	"\n" +
+	"resumed_ns\x18\xa3\x06 \x01(\x03R\tresumedNs\x12\x1c\n" +
+	"\tpaused_ns\x18\xa4\x06 \x01(\x03R\bpausedNs\x12-\n" +
+	"\x12restarted_in_place\x18\xa5\x06 \x01(\x04R\x10restartedInPlace\x12I\n" +
+	"\rafter_restore\x18\xc8\x06 \x01(\x0e2#.muster.v1.WorldRecord.AfterRestoreR\fafterRestore\x12\x15\n" +
+	"\x05rules\x18\xd2\x06 \x01(\rR\x05rules\x12%\n" +
+	"\x0efrom_non_admin\x18\xd3\x06 \x01(\bR\ffromNonAdmin\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
@@ -5751,8 +6073,24 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REGROUPING_LEAVING\x10\x01\x12\x15\n" +
 	"\x11REGROUPING_QUEUED\x10\x02\x12\x14\n" +
-	"\x10REGROUPING_SPARE\x10\x03B\x18\n" +
-	"\x16_log_file_note_attempt\"\x8e\x01\n" +
+	"\x10REGROUPING_SPARE\x10\x03\"d\n" +
+	"\fAfterRestore\x12\x1d\n" +
+	"\x19AFTER_RESTORE_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19AFTER_RESTORE_UNCONFIRMED\x10\x01\x12\x16\n" +
+	"\x12AFTER_RESTORE_HELD\x10\x02B\x18\n" +
+	"\x16_log_file_note_attempt\"\x9b\x02\n" +
+	"\vPredecessor\x12\x17\n" +
+	"\x04host\x18\x01 \x01(\rH\x00R\x04host\x88\x01\x01\x12\x14\n" +
+	"\x05agent\x18\x02 \x01(\x06R\x05agent\x12 \n" +
+	"\fpaused_by_ns\x18\x03 \x01(\x03R\n" +
+	"pausedByNs\x12\x19\n" +
+	"\blease_ns\x18\x04 \x01(\x03R\aleaseNs\x128\n" +
+	"\arestore\x18\x05 \x01(\x0e2\x1e.muster.v1.Predecessor.RestoreR\arestore\"]\n" +
+	"\aRestore\x12\x17\n" +
+	"\x13RESTORE_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16RESTORE_AWAITS_REPORTS\x10\x01\x12\x1d\n" +
+	"\x19RESTORE_AWAITS_LOST_HOSTS\x10\x02B\a\n" +
+	"\x05_host\"\x8e\x01\n" +
 	"\tLateHosts\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\rR\x05hosts\x12\x1d\n" +
 	"\n" +
@@ -5929,205 +6267,211 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(WorldRecord_Regrouping)(0),   // 0: muster.v1.WorldRecord.Regrouping
-	(PlannedMove_Room)(0),         // 1: muster.v1.PlannedMove.Room
-	(Ledger_Activity)(0),          // 2: muster.v1.Ledger.Activity
-	(*SnapshotHeader)(nil),        // 3: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),       // 4: muster.v1.SnapshotTrailer
-	(*Record)(nil),                // 5: muster.v1.Record
-	(*PastJob)(nil),               // 6: muster.v1.PastJob
-	(*Totals)(nil),                // 7: muster.v1.Totals
-	(*JobRecord)(nil),             // 8: muster.v1.JobRecord
-	(*TaskHosts)(nil),             // 9: muster.v1.TaskHosts
-	(*JobOutcomes)(nil),           // 10: muster.v1.JobOutcomes
-	(*ArchiveRecord)(nil),         // 11: muster.v1.ArchiveRecord
-	(*CoreRecord)(nil),            // 12: muster.v1.CoreRecord
-	(*NotifyLoss)(nil),            // 13: muster.v1.NotifyLoss
-	(*Outbox)(nil),                // 14: muster.v1.Outbox
-	(*Backlog)(nil),               // 15: muster.v1.Backlog
-	(*WorldRecord)(nil),           // 16: muster.v1.WorldRecord
-	(*LateHosts)(nil),             // 17: muster.v1.LateHosts
-	(*PlannedMove)(nil),           // 18: muster.v1.PlannedMove
-	(*Preemption)(nil),            // 19: muster.v1.Preemption
-	(*Growth)(nil),                // 20: muster.v1.Growth
-	(*CountedRestart)(nil),        // 21: muster.v1.CountedRestart
-	(*EndedRanks)(nil),            // 22: muster.v1.EndedRanks
-	(*Stalled)(nil),               // 23: muster.v1.Stalled
-	(*Progress)(nil),              // 24: muster.v1.Progress
-	(*PlaceRecord)(nil),           // 25: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),            // 26: muster.v1.ProcRecord
-	(*StopRecord)(nil),            // 27: muster.v1.StopRecord
-	(*StopTarget)(nil),            // 28: muster.v1.StopTarget
-	(*RequestRecord)(nil),         // 29: muster.v1.RequestRecord
-	(*Ledger)(nil),                // 30: muster.v1.Ledger
-	(*JobRecord_Role)(nil),        // 31: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),        // 32: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil),     // 33: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil),     // 34: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil),     // 35: muster.v1.JobRecord.Awaited
-	(*JobRecord_Terms)(nil),       // 36: muster.v1.JobRecord.Terms
-	(*TaskHosts_Failing)(nil),     // 37: muster.v1.TaskHosts.Failing
-	(*Outbox_Item)(nil),           // 38: muster.v1.Outbox.Item
-	(*WorldRecord_Submitted)(nil), // 39: muster.v1.WorldRecord.Submitted
-	(*EndedRanks_Fate)(nil),       // 40: muster.v1.EndedRanks.Fate
-	(*Ledger_Reporter)(nil),       // 41: muster.v1.Ledger.Reporter
-	(*NodeRecord)(nil),            // 42: muster.v1.NodeRecord
-	(*Event)(nil),                 // 43: muster.v1.Event
-	(*HostRecord)(nil),            // 44: muster.v1.HostRecord
-	(*AccessRecord)(nil),          // 45: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),         // 46: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),            // 47: muster.v1.TeamRecord
-	(*Usage)(nil),                 // 48: muster.v1.Usage
-	(*Environment)(nil),           // 49: muster.v1.Environment
-	(*GroupRule)(nil),             // 50: muster.v1.GroupRule
-	(*UnixBar)(nil),               // 51: muster.v1.UnixBar
-	(*TimeAccount)(nil),           // 52: muster.v1.TimeAccount
-	(*LatestRun)(nil),             // 53: muster.v1.LatestRun
-	(*Bill)(nil),                  // 54: muster.v1.Bill
-	(*JobSpec)(nil),               // 55: muster.v1.JobSpec
-	(*Condition)(nil),             // 56: muster.v1.Condition
-	(*Cause)(nil),                 // 57: muster.v1.Cause
-	(*GPUFault)(nil),              // 58: muster.v1.GPUFault
-	(*Deferral)(nil),              // 59: muster.v1.Deferral
-	(*Archive)(nil),               // 60: muster.v1.Archive
-	(Phase)(0),                    // 61: muster.v1.Phase
-	(*Settings)(nil),              // 62: muster.v1.Settings
-	(*Brake)(nil),                 // 63: muster.v1.Brake
-	(*Security)(nil),              // 64: muster.v1.Security
-	(*WorldSpec)(nil),             // 65: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 66: muster.v1.Timeouts
-	(*Label)(nil),                 // 67: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 68: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 69: muster.v1.Place
-	(*Replica)(nil),               // 70: muster.v1.Replica
-	(*SlowRank)(nil),              // 71: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 72: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 73: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 74: muster.v1.ProcRef
-	(Mode)(0),                     // 75: muster.v1.Mode
-	(Health)(0),                   // 76: muster.v1.Health
-	(*Assignment)(nil),            // 77: muster.v1.Assignment
-	(*FailedActor)(nil),           // 78: muster.v1.FailedActor
-	(Mail_Occasion)(0),            // 79: muster.v1.Mail.Occasion
-	(*TimeWarning)(nil),           // 80: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 81: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 82: muster.v1.Exit
+	(WorldRecord_AfterRestore)(0), // 1: muster.v1.WorldRecord.AfterRestore
+	(Predecessor_Restore)(0),      // 2: muster.v1.Predecessor.Restore
+	(PlannedMove_Room)(0),         // 3: muster.v1.PlannedMove.Room
+	(Ledger_Activity)(0),          // 4: muster.v1.Ledger.Activity
+	(*SnapshotHeader)(nil),        // 5: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),       // 6: muster.v1.SnapshotTrailer
+	(*Record)(nil),                // 7: muster.v1.Record
+	(*PastJob)(nil),               // 8: muster.v1.PastJob
+	(*Totals)(nil),                // 9: muster.v1.Totals
+	(*JobRecord)(nil),             // 10: muster.v1.JobRecord
+	(*TaskHosts)(nil),             // 11: muster.v1.TaskHosts
+	(*JobOutcomes)(nil),           // 12: muster.v1.JobOutcomes
+	(*ArchiveRecord)(nil),         // 13: muster.v1.ArchiveRecord
+	(*CoreRecord)(nil),            // 14: muster.v1.CoreRecord
+	(*NotifyLoss)(nil),            // 15: muster.v1.NotifyLoss
+	(*Outbox)(nil),                // 16: muster.v1.Outbox
+	(*Backlog)(nil),               // 17: muster.v1.Backlog
+	(*WorldRecord)(nil),           // 18: muster.v1.WorldRecord
+	(*Predecessor)(nil),           // 19: muster.v1.Predecessor
+	(*LateHosts)(nil),             // 20: muster.v1.LateHosts
+	(*PlannedMove)(nil),           // 21: muster.v1.PlannedMove
+	(*Preemption)(nil),            // 22: muster.v1.Preemption
+	(*Growth)(nil),                // 23: muster.v1.Growth
+	(*CountedRestart)(nil),        // 24: muster.v1.CountedRestart
+	(*EndedRanks)(nil),            // 25: muster.v1.EndedRanks
+	(*Stalled)(nil),               // 26: muster.v1.Stalled
+	(*Progress)(nil),              // 27: muster.v1.Progress
+	(*PlaceRecord)(nil),           // 28: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),            // 29: muster.v1.ProcRecord
+	(*StopRecord)(nil),            // 30: muster.v1.StopRecord
+	(*StopTarget)(nil),            // 31: muster.v1.StopTarget
+	(*RequestRecord)(nil),         // 32: muster.v1.RequestRecord
+	(*Ledger)(nil),                // 33: muster.v1.Ledger
+	(*JobRecord_Role)(nil),        // 34: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),        // 35: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),     // 36: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),     // 37: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),     // 38: muster.v1.JobRecord.Awaited
+	(*JobRecord_Terms)(nil),       // 39: muster.v1.JobRecord.Terms
+	(*TaskHosts_Failing)(nil),     // 40: muster.v1.TaskHosts.Failing
+	(*Outbox_Item)(nil),           // 41: muster.v1.Outbox.Item
+	(*WorldRecord_Submitted)(nil), // 42: muster.v1.WorldRecord.Submitted
+	(*EndedRanks_Fate)(nil),       // 43: muster.v1.EndedRanks.Fate
+	(*Ledger_Reporter)(nil),       // 44: muster.v1.Ledger.Reporter
+	(*NodeRecord)(nil),            // 45: muster.v1.NodeRecord
+	(*Event)(nil),                 // 46: muster.v1.Event
+	(*HostRecord)(nil),            // 47: muster.v1.HostRecord
+	(*AccessRecord)(nil),          // 48: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),         // 49: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),            // 50: muster.v1.TeamRecord
+	(*Usage)(nil),                 // 51: muster.v1.Usage
+	(*Environment)(nil),           // 52: muster.v1.Environment
+	(*GroupRule)(nil),             // 53: muster.v1.GroupRule
+	(*UnixBar)(nil),               // 54: muster.v1.UnixBar
+	(*TimeAccount)(nil),           // 55: muster.v1.TimeAccount
+	(*LatestRun)(nil),             // 56: muster.v1.LatestRun
+	(*Bill)(nil),                  // 57: muster.v1.Bill
+	(*JobSpec)(nil),               // 58: muster.v1.JobSpec
+	(*Condition)(nil),             // 59: muster.v1.Condition
+	(*Cause)(nil),                 // 60: muster.v1.Cause
+	(*GPUFault)(nil),              // 61: muster.v1.GPUFault
+	(*Deferral)(nil),              // 62: muster.v1.Deferral
+	(*Archive)(nil),               // 63: muster.v1.Archive
+	(Phase)(0),                    // 64: muster.v1.Phase
+	(*Settings)(nil),              // 65: muster.v1.Settings
+	(*Brake)(nil),                 // 66: muster.v1.Brake
+	(*Security)(nil),              // 67: muster.v1.Security
+	(*WorldSpec)(nil),             // 68: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 69: muster.v1.Timeouts
+	(*Label)(nil),                 // 70: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 71: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 72: muster.v1.Place
+	(*Replica)(nil),               // 73: muster.v1.Replica
+	(*SlowRank)(nil),              // 74: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 75: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 76: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 77: muster.v1.ProcRef
+	(Mode)(0),                     // 78: muster.v1.Mode
+	(Health)(0),                   // 79: muster.v1.Health
+	(*Assignment)(nil),            // 80: muster.v1.Assignment
+	(*FailedActor)(nil),           // 81: muster.v1.FailedActor
+	(Mail_Occasion)(0),            // 82: muster.v1.Mail.Occasion
+	(*TimeWarning)(nil),           // 83: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 84: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 85: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	12,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	42,  // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	16,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	26,  // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	26,  // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	27,  // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	28,  // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	16,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	29,  // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	43,  // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	44,  // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	25,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	45,  // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	43,  // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	46,  // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	22,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	47,  // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	48,  // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	15,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	11,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	49,  // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
-	8,   // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
-	10,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
-	6,   // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	50,  // 24: muster.v1.Record.group_rule:type_name -> muster.v1.GroupRule
-	51,  // 25: muster.v1.Record.unix_bar:type_name -> muster.v1.UnixBar
-	52,  // 26: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
-	53,  // 27: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
-	54,  // 28: muster.v1.Totals.bill:type_name -> muster.v1.Bill
-	55,  // 29: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	56,  // 30: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	56,  // 31: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	31,  // 32: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	35,  // 33: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	57,  // 34: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	7,   // 35: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	33,  // 36: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	34,  // 37: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	9,   // 38: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	58,  // 39: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	36,  // 40: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
-	14,  // 41: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
-	59,  // 42: muster.v1.JobRecord.deferral:type_name -> muster.v1.Deferral
-	39,  // 43: muster.v1.JobRecord.submitted_limits:type_name -> muster.v1.WorldRecord.Submitted
-	37,  // 44: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	60,  // 45: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	61,  // 46: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	62,  // 47: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	63,  // 48: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	64,  // 49: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	13,  // 50: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	13,  // 51: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
-	38,  // 52: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
-	43,  // 53: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	65,  // 54: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	66,  // 55: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	67,  // 56: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	56,  // 57: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	57,  // 58: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	57,  // 59: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	56,  // 60: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	23,  // 61: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	68,  // 62: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	21,  // 63: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	19,  // 64: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	69,  // 65: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	20,  // 66: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	70,  // 67: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	7,   // 68: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	14,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	45,  // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	18,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	29,  // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	29,  // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	30,  // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	31,  // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	18,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	32,  // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	46,  // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	47,  // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	28,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	48,  // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	46,  // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	49,  // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	25,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	50,  // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	51,  // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	17,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	13,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	52,  // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	10,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
+	12,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
+	8,   // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
+	53,  // 24: muster.v1.Record.group_rule:type_name -> muster.v1.GroupRule
+	54,  // 25: muster.v1.Record.unix_bar:type_name -> muster.v1.UnixBar
+	55,  // 26: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
+	56,  // 27: muster.v1.Totals.latest_run:type_name -> muster.v1.LatestRun
+	57,  // 28: muster.v1.Totals.bill:type_name -> muster.v1.Bill
+	58,  // 29: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	59,  // 30: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	59,  // 31: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	34,  // 32: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	38,  // 33: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	60,  // 34: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	9,   // 35: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
+	36,  // 36: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	37,  // 37: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	11,  // 38: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
+	61,  // 39: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	39,  // 40: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	16,  // 41: muster.v1.JobRecord.outbox:type_name -> muster.v1.Outbox
+	62,  // 42: muster.v1.JobRecord.deferral:type_name -> muster.v1.Deferral
+	42,  // 43: muster.v1.JobRecord.submitted_limits:type_name -> muster.v1.WorldRecord.Submitted
+	40,  // 44: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	63,  // 45: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	64,  // 46: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	65,  // 47: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	66,  // 48: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	67,  // 49: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	15,  // 50: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	15,  // 51: muster.v1.CoreRecord.mail_loss:type_name -> muster.v1.NotifyLoss
+	41,  // 52: muster.v1.Outbox.items:type_name -> muster.v1.Outbox.Item
+	46,  // 53: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	68,  // 54: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	69,  // 55: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	70,  // 56: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	59,  // 57: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	60,  // 58: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	60,  // 59: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	59,  // 60: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	26,  // 61: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	71,  // 62: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	24,  // 63: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	22,  // 64: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	72,  // 65: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	23,  // 66: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	73,  // 67: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	9,   // 68: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
 	0,   // 69: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	57,  // 70: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	58,  // 71: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	18,  // 72: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	39,  // 73: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	71,  // 74: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	30,  // 75: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
-	14,  // 76: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
-	17,  // 77: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
-	59,  // 78: muster.v1.WorldRecord.deferral:type_name -> muster.v1.Deferral
-	1,   // 79: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	40,  // 80: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	72,  // 81: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	73,  // 82: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	74,  // 83: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	67,  // 84: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	75,  // 85: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	76,  // 86: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	66,  // 87: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	77,  // 88: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	78,  // 89: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	24,  // 90: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	74,  // 91: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	74,  // 92: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	52,  // 93: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
-	52,  // 94: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
-	2,   // 95: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
-	41,  // 96: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
-	32,  // 97: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	21,  // 98: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	57,  // 99: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	66,  // 100: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	79,  // 101: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
-	80,  // 102: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	76,  // 103: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	81,  // 104: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	82,  // 105: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	106, // [106:106] is the sub-list for method output_type
-	106, // [106:106] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	60,  // 70: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	61,  // 71: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	21,  // 72: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	42,  // 73: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	74,  // 74: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	33,  // 75: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	16,  // 76: muster.v1.WorldRecord.outbox:type_name -> muster.v1.Outbox
+	20,  // 77: muster.v1.WorldRecord.late_hosts:type_name -> muster.v1.LateHosts
+	62,  // 78: muster.v1.WorldRecord.deferral:type_name -> muster.v1.Deferral
+	19,  // 79: muster.v1.WorldRecord.predecessors:type_name -> muster.v1.Predecessor
+	1,   // 80: muster.v1.WorldRecord.after_restore:type_name -> muster.v1.WorldRecord.AfterRestore
+	2,   // 81: muster.v1.Predecessor.restore:type_name -> muster.v1.Predecessor.Restore
+	3,   // 82: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	43,  // 83: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	75,  // 84: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	76,  // 85: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	77,  // 86: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	70,  // 87: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	78,  // 88: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	79,  // 89: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	69,  // 90: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	80,  // 91: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	81,  // 92: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	27,  // 93: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	77,  // 94: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	77,  // 95: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	55,  // 96: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	55,  // 97: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	4,   // 98: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	44,  // 99: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	35,  // 100: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	24,  // 101: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	60,  // 102: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	69,  // 103: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	82,  // 104: muster.v1.Outbox.Item.occasion:type_name -> muster.v1.Mail.Occasion
+	83,  // 105: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	79,  // 106: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	84,  // 107: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	85,  // 108: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	109, // [109:109] is the sub-list for method output_type
+	109, // [109:109] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -6176,13 +6520,14 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_UnixBar)(nil),
 	}
 	file_muster_v1_snapshot_proto_msgTypes[13].OneofWrappers = []any{}
+	file_muster_v1_snapshot_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   39,
+			NumEnums:      5,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

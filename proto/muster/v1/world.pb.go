@@ -350,7 +350,7 @@ const (
 	FailurePolicy_FAILURE_POLICY_UNSPECIFIED FailurePolicy = 0
 	// The other ranks are stopped, and the world is Failed.
 	FailurePolicy_FAILURE_POLICY_STOP FailurePolicy = 1
-	// The other ranks keep running.
+	// The other ranks keep running. Only an eviction timeout of the world itself stops programs.
 	FailurePolicy_FAILURE_POLICY_KEEP FailurePolicy = 2
 )
 
@@ -469,7 +469,7 @@ func (Failure) EnumDescriptor() ([]byte, []int) {
 type Exec_SignalTo int32
 
 const (
-	// The program alone. In an update, the world keeps its setting.
+	// The program, and those below a shell that catch the signal. An update keeps the setting.
 	Exec_SIGNAL_TO_UNSPECIFIED Exec_SignalTo = 0
 	// The program alone.
 	Exec_SIGNAL_TO_PROGRAM Exec_SignalTo = 1
@@ -1673,7 +1673,10 @@ type Image struct {
 	// index. For a path, it is a fingerprint by which hosts notice a change.
 	Digest string `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	// Further paths of the host that the program sees; at most 64.
-	Mounts        []*Mount `protobuf:"bytes,3,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	Mounts []*Mount `protobuf:"bytes,3,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	// The program may change all files of its container. Those changes are lost with the container.
+	// Otherwise only mounts, /tmp, /var/tmp and /run are writable, from rules of version 8 on.
+	Writable      bool `protobuf:"varint,850,opt,name=writable,proto3" json:"writable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1727,6 +1730,13 @@ func (x *Image) GetMounts() []*Mount {
 		return x.Mounts
 	}
 	return nil
+}
+
+func (x *Image) GetWritable() bool {
+	if x != nil {
+		return x.Writable
+	}
+	return false
 }
 
 // Mount shows a path of the host inside an image, with the rights of the program's user.
@@ -2882,8 +2892,8 @@ type WorldSpec struct {
 	Restart *RestartPolicy `protobuf:"bytes,12,opt,name=restart,proto3" json:"restart,omitempty"`
 	// When ranks without progress count as hung.
 	Hang *HangPolicy `protobuf:"bytes,13,opt,name=hang,proto3" json:"hang,omitempty"`
-	// How long a silent host keeps its ranks after its lease, in nanoseconds. Absent = 0 with a
-	// restart policy, and 30 s without.
+	// How long a silent host keeps its ranks after its lease, in nanoseconds. Absent = 5 minutes, or
+	// until another host has room if the world has asked for restarts after failures.
 	ReplaceAfterNs *int64 `protobuf:"varint,14,opt,name=replace_after_ns,json=replaceAfterNs,proto3,oneof" json:"replace_after_ns,omitempty"`
 	// How long the other ranks may run after the first one has completed, in nanoseconds; 0 = any
 	// time. Ranks that run longer have failed. Only for a world with a program.
@@ -4078,7 +4088,9 @@ type Hold struct {
 	// Reason, for display; at most 256 bytes. Only those who may read a private job get its reason.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The caller that has held the job, named as an owner would be. Ignored in a request.
-	Holder        string `protobuf:"bytes,3,opt,name=holder,proto3" json:"holder,omitempty"`
+	Holder string `protobuf:"bytes,3,opt,name=holder,proto3" json:"holder,omitempty"`
+	// A restore has held the job, since it may have run after the backup. Ignored in a request.
+	ByRestore     bool `protobuf:"varint,840,opt,name=by_restore,json=byRestore,proto3" json:"by_restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4132,6 +4144,13 @@ func (x *Hold) GetHolder() string {
 		return x.Holder
 	}
 	return ""
+}
+
+func (x *Hold) GetByRestore() bool {
+	if x != nil {
+		return x.ByRestore
+	}
+	return false
 }
 
 // Deferral is why a world or job may not ask for hosts. It is absent if nothing defers it. A
@@ -4780,11 +4799,12 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
 	"\x0fSIGNAL_TO_GROUP\x10\x02B\x06\n" +
-	"\x04_mpi\"]\n" +
+	"\x04_mpi\"z\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12(\n" +
-	"\x06mounts\x18\x03 \x03(\v2\x10.muster.v1.MountR\x06mounts\"T\n" +
+	"\x06mounts\x18\x03 \x03(\v2\x10.muster.v1.MountR\x06mounts\x12\x1b\n" +
+	"\bwritable\x18\xd2\x06 \x01(\bR\bwritable\"T\n" +
 	"\x05Mount\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1b\n" +
@@ -5039,11 +5059,13 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
 	"\bwas_live\x18\x05 \x01(\bR\awasLive\x12*\n" +
-	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\x9d\x01\n" +
+	"\x06detail\x18\x8a\x05 \x01(\v2\x11.muster.v1.DetailR\x06detail\"\xbd\x01\n" +
 	"\x04Hold\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.muster.v1.Hold.KindR\x04kind\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06holder\x18\x03 \x01(\tR\x06holder\";\n" +
+	"\x06holder\x18\x03 \x01(\tR\x06holder\x12\x1e\n" +
+	"\n" +
+	"by_restore\x18\xc8\x06 \x01(\bR\tbyRestore\";\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_USER\x10\x01\x12\x0e\n" +

@@ -103,12 +103,16 @@ func (c *nodeContainer) files(host userpath.FS) userpath.FS {
 	return host.In(fmt.Sprintf("/proc/%d/root", c.Pid))
 }
 
-// linkedMPI returns the MPI that the program of p loads, perhaps behind a wrapper. c may be nil.
-func (c *nodeContainer) linkedMPI(p process) (linked exe.MPIFamily) {
+// linkedMPI returns the MPI that the program of p loads, perhaps behind a wrapper. It searches a
+// script only for a task with peers. c may be nil.
+func (c *nodeContainer) linkedMPI(p process, hasPeers bool) (linked exe.MPIFamily) {
 	command := exe.Command{Program: p.path, Args: p.args[1:], Env: p.env, WorkingDirectory: p.dir}
 	_ = userpath.As(nil, nil, func(host userpath.FS) { // As can fail only if it changes the user
 		files := c.files(host)
 		linked = exe.Find(files, command).FollowEnv(files).LinkedMPI(files)
+		if linked == exe.NoMPI && hasPeers {
+			_, linked = exe.ScriptedMPI(files, command)
+		}
 	})
 	return linked
 }

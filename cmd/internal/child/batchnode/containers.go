@@ -118,7 +118,7 @@ func (p *part) fill(ctx context.Context, slot *containerSlot) (err error) {
 		}
 	}
 	// Omits Mounts: those of the step follow.
-	wanted := &musterv1.Image{Name: pinned.Image.GetName(), Digest: pinned.Image.GetDigest()}
+	wanted := &musterv1.Image{Name: pinned.Image.GetName(), Digest: pinned.Image.GetDigest(), Writable: asked.Writable}
 	for _, text := range asked.Mounts {
 		source, target, isReadOnly := slurm.SplitMount(p.paths.Replace(text))
 		mount := &musterv1.Mount{Source: source, Target: target, ReadOnly: isReadOnly}

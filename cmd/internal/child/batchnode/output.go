@@ -119,7 +119,7 @@ func (n *node) openScriptOutput() (*scriptOutput, error) {
 	names := n.names()
 	outputName, errorName := names.Expand(n.batch.Output), names.Expand(n.batch.Error)
 	o := &scriptOutput{}
-	file, err := n.openFileOfScript(outputName)
+	file, err := n.openFileOfScript(outputName, n.appendsTo(n.batch.Output))
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (n *node) openScriptOutput() (*scriptOutput, error) {
 	}
 	o.stderr = o.stdout
 	if errorName != "" && errorName != outputName {
-		file, err = n.openFileOfScript(errorName)
+		file, err = n.openFileOfScript(errorName, n.appendsTo(n.batch.Error))
 		if err != nil {
 			return nil, err
 		}
@@ -139,7 +139,14 @@ func (n *node) openScriptOutput() (*scriptOutput, error) {
 	return o, err
 }
 
-func (n *node) openFileOfScript(name string) (*outputFile, error) {
+// appendsTo reports whether the script keeps the content of a file with some pattern. A file under
+// the default name may stem from another cluster, whose jobs had the same numbers.
+func (n *node) appendsTo(pattern string) bool {
+	isDefault := pattern == slurm.DefaultOutput || pattern == slurm.DefaultArrayOutput
+	return n.batch.Append || isDefault || slurm.KeepsEarlierAttempts(n.cfg.Attempt, n.batch.Variables["SLURM_OPEN_MODE"])
+}
+
+func (n *node) openFileOfScript(name string, appends bool) (*outputFile, error) {
 	if name == "none" || name == "/dev/stdout" || name == "/dev/stderr" { // the log gets it anyway
 		name = os.DevNull
 	}
@@ -150,7 +157,7 @@ func (n *node) openFileOfScript(name string) (*outputFile, error) {
 	}
 	dir, _ := os.Getwd() // only a job with an upload needs it
 	l := landingOf(dir, os.Getenv(uploadVariable), n.batch.SubmitDir)
-	file, err := l.open("", name, n.batch.Append, noUmask, warn)
+	file, err := l.open("", name, appends, noUmask, warn)
 	if err == nil && l.concerns(name) && !file.hasLanded {
 		fmt.Print(slurm.OutputDirRecord(dir))
 	}

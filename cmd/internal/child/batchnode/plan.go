@@ -173,7 +173,7 @@ func (p *plan) spreadTasks(given slurm.Settings) error {
 }
 
 // checkRoom drops the candidates that are too small, and refuses a step that the job could never
-// hold. It then fills in p.want.Shares. Only an exact step reserves processors.
+// hold. It then fills in p.want.Shares, in which only an exact step has processors.
 func (p *plan) checkRoom(nodes []Node) error {
 	needs := func(tasks int) slurm.Share {
 		share := p.size.ShareOf(tasks, len(p.tasks))
@@ -199,6 +199,18 @@ func (p *plan) checkRoom(nodes []Node) error {
 		p.want.Shares = append(p.want.Shares, share)
 	}
 	return nil
+}
+
+// holdCPUs lets a step that is not exact wait for the processors of its tasks. It may still run on
+// all processors of the job.
+func (p *plan) holdCPUs(given slurm.Settings, j *job) {
+	if p.isExact || given.Has("overlap") || j.TaskCPUs == 0 {
+		return
+	}
+	most := slices.MinFunc(j.Nodes, func(a, b Node) int { return a.Room.CPUs - b.Room.CPUs }).Room.CPUs
+	for _, tasks := range p.tasks {
+		p.want.CPUs = append(p.want.CPUs, min(tasks*j.TaskCPUs, most))
+	}
 }
 
 // taskCount returns the number of tasks on all nodes.

@@ -69,7 +69,7 @@ func (p *part) offerPMI() {
 		return
 	}
 	env := p.taskVariables(0)
-	linked := p.inside.linkedMPI(p.processOfTask(env))
+	linked := p.inside.linkedMPI(p.processOfTask(env), p.Size > 1)
 	isMPICH, isOpenMPI := linked == exe.MPICH, linked == exe.OpenMPI
 	if isOpenMPI && p.Size > 1 && p.NodeID == 0 {
 		p.complain("warning: this program is linked against Open MPI, so its tasks will not find each other: %s", openMPIRemedy)

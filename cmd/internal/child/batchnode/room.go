@@ -12,8 +12,9 @@ import (
 )
 
 // A step that asks for GPUs, --exact or --exclusive holds its share of each of its nodes, and waits
-// until that is free. --cpus-per-task implies --exact. Any other step overlaps: it starts at once,
-// and holds nothing. With --overlap, every step does.
+// until that is free. --cpus-per-task implies --exact. Any other step holds only the processors of
+// its tasks, unless a task of another step or a visitor has started it. With --overlap, a step
+// starts at once, and holds nothing.
 //
 // Where a step has a choice, it gets the nodes with the fewest steps. So steps that a script starts
 // in the background spread over the job, as they do under Slurm.
@@ -83,7 +84,8 @@ func newRoom(nodes []Node, closest ClosestGPUs) *room {
 func (r *room) reserve(ctx context.Context, w want, onWait func()) (_ grant, release func(), _ error) {
 	isForeign := func(node int) bool { return node < 0 || node >= len(r.nodes) }
 	namesForeignNode := slices.ContainsFunc(slices.Concat(w.Required, w.Candidates), isForeign)
-	if len(w.Shares) == 0 || len(w.Required) > len(w.Shares) || namesForeignNode {
+	hasOddCPUs := len(w.CPUs) != 0 && len(w.CPUs) != len(w.Shares)
+	if len(w.Shares) == 0 || len(w.Required) > len(w.Shares) || namesForeignNode || hasOddCPUs {
 		return grant{}, nil, errors.New("the job has no such nodes")
 	}
 	onWait = sync.OnceFunc(onWait)
@@ -111,7 +113,8 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 		sound, free := r.nodes[node].soundGPUs()
 		awaitsSoundGPUs := free < gpus && gpus <= sound
 		lacksRoom := !w.Overlaps && (awaitsSoundGPUs || !r.nodes[node].free.Holds(w.Shares[0]))
-		return lacksRoom || r.nodes[node].steps >= maxStepsOfNode
+		lacksCPUs := len(w.CPUs) > 0 && r.nodes[node].free.CPUs < w.CPUs[0]
+		return lacksRoom || lacksCPUs || r.nodes[node].steps >= maxStepsOfNode
 	}
 	others := slices.DeleteFunc(slices.Clone(w.Candidates), func(node int) bool {
 		sound, _ := r.nodes[node].soundGPUs()
@@ -172,6 +175,9 @@ func (r *room) account(w want, g grant, sign int) {
 	for i, node := range g.Nodes {
 		n, share := &r.nodes[node], w.Shares[i]
 		n.steps += sign
+		if len(w.CPUs) > 0 {
+			n.free.CPUs -= sign * w.CPUs[i]
+		}
 		if w.Overlaps {
 			continue
 		}

@@ -233,6 +233,10 @@ func (s *srun) prepare() (err error) {
 	if err != nil {
 		return err
 	}
+	isInStep := variablesOf(s.Env)[stepVariable] != "" // it would wait for its own caller
+	if s.Visit == nil && !isInStep {
+		s.plan.holdCPUs(s.Given, s.job)
+	}
 	s.policy, err = readPolicy(s.Given)
 	if err != nil {
 		return err
@@ -272,6 +276,7 @@ func (s *srun) awaitGrant(ctx context.Context) error {
 		s.grant = m.Grant
 		if m.Waits && !s.Given.Has("quiet") {
 			s.notef("Job %s step creation temporarily disabled, retrying (Requested nodes are busy)", s.job.Names.JobID)
+			s.notef("to run it beside the other steps, add --overlap")
 		}
 	}
 	isForeign := func(node int) bool { return !s.job.hasNode(node) }

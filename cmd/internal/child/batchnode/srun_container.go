@@ -29,12 +29,13 @@ func (s *srun) readContainer() error {
 	c := slurm.Container{
 		Image: cmp.Or(asked.Image, ofJob.Image), Name: asked.Name, Workdir: cmp.Or(asked.Workdir, ofJob.Workdir),
 		Mounts: asked.Mounts, Env: slices.Concat(ofJob.Env, asked.Env),
+		Writable: asked.Writable || (ofJob.Writable && !s.Given.Has("container-readonly")),
 	}
 	if c.Mounts == nil {
 		c.Mounts = ofJob.Mounts
 	}
 	hasMountsOfJob := slices.Equal(c.Mounts, ofJob.Mounts)
-	equalsJob := c.Name == "" && c.Image == ofJob.Image && hasMountsOfJob
+	equalsJob := c.Name == "" && c.Image == ofJob.Image && hasMountsOfJob && c.Writable == ofJob.Writable
 	namesJob := c.Name != "" && c.Name == ofJob.Name
 	switch {
 	case c.Image == "" && c.Name == "":

@@ -64,6 +64,7 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 	if err != nil {
 		return err
 	}
+	st.Append = st.Append || slurm.KeepsEarlierAttempts(s.job.Attempt, given.Value("open-mode"))
 	var inputPath, outputPath, errorPath string
 	st.Input, inputPath = s.readRoute(given.Value("input"), names)
 	st.Output, outputPath = s.readRoute(given.Value("output"), names)

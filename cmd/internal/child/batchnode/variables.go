@@ -112,6 +112,9 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	j.Upload, j.SubmitDir = env[uploadVariable], n.batch.SubmitDir
 	j.StartInImage = n.startInImage()
 	j.Secrets = n.cfg.Secrets
+	if n.batch.StepsWait {
+		j.TaskCPUs = max(n.batch.Count("SLURM_CPUS_PER_TASK"), 1)
+	}
 	if n.head != nil {
 		j.OutputPipes = []uint64{pipeID(n.head.output.stdout), pipeID(n.head.output.stderr)}
 	}

@@ -98,8 +98,10 @@ type job struct {
 	Attempt int
 	Nodes   []Node
 	// GPUs is how many GPUs the job has requested on each node.
-	GPUs  int
-	Grace time.Duration
+	GPUs int
+	// TaskCPUs is how many processors a task holds in a step that is not exact; 0 = none.
+	TaskCPUs int `json:",omitempty"`
+	Grace    time.Duration
 	// Env is the job's environment on this node. Dirs are its directory with srun, TMPDIR and upload.
 	Env  keeper.Strings
 	Dirs []string
@@ -130,8 +132,10 @@ type want struct {
 	Shares []slurm.Share
 	// The step gets all Required nodes, and the head chooses the rest from Candidates.
 	Required, Candidates []int
-	// Overlaps means that the step holds no room, and waits for none.
+	// Overlaps means that the step neither holds its Shares nor waits for them.
 	Overlaps bool
+	// CPUs has the processors that a step which is not exact holds on each of its nodes, or is nil.
+	CPUs []int `json:",omitempty"`
 	// Parent is the number of the step whose task has called srun, if any.
 	Parent string `json:",omitempty"`
 }

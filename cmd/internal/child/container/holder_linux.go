@@ -44,6 +44,11 @@ func runHolder() error {
 	if err := runHooks(plan.Hooks); err != nil {
 		return err
 	}
+	if plan.ReadOnly {
+		if err := protectImage(); err != nil {
+			return fmt.Errorf("make the image read-only: %w; mend the image", withoutPath(err))
+		}
+	}
 	if err := pivot(); err != nil {
 		return fmt.Errorf("make the image the root directory: %w; the host's own root must not be an initramfs", err)
 	}
@@ -172,6 +177,24 @@ func (s source) mount() error {
 func attach(tree int, target string) error {
 	defer unix.Close(tree)
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH)
+}
+
+// protectImage makes writes to the image fail, since they would vanish with the container. It
+// follows the hooks, which write there. Each of scratchDirs becomes a mount, and so stays writable.
+func protectImage() error {
+	for _, dir := range scratchDirs {
+		path, err := securejoin.SecureJoin(rootDir, dir)
+		if err != nil {
+			return err
+		}
+		if path == rootDir || os.MkdirAll(path, 0o755) != nil { // an odd image, or a read-only mount
+			continue
+		}
+		if err := unix.Mount(path, path, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
+			return err
+		}
+	}
+	return unix.MountSetattr(unix.AT_FDCWD, rootDir, 0, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 }
 
 // pivot makes rootDir the root. PivotRoot(".", ".") stacks the old root on top; Unmount removes it.

@@ -33,7 +33,13 @@ type Plan struct {
 	// Hooks run after the binds, and still see the files of the host.
 	Hooks  []specs.Hook
 	Survey Survey
+	// ReadOnly leaves only the Binds and scratchDirs writable.
+	ReadOnly bool
 }
+
+// scratchDirs are the directories of a read-only image in which programs expect to write. Nobody
+// keeps results there. /tmp is the host's.
+var scratchDirs = []string{"/var/tmp", "/run"}
 
 // A Bind makes a path of the host, with all mounts below it, visible in the container.
 type Bind struct {

@@ -23,8 +23,8 @@ import (
 const specTimeout = 5 * time.Second
 
 // Beside returns the Spec for a guest of the program: it has the user, the directory, the
-// variables, the limits, the control group, the container and the Claim of the program, and none of
-// its files and ports.
+// variables, the limits, the control group, the container, the Pause and the Claim of the program,
+// and none of its files and ports.
 func (p *Program) Beside() (Spec, error) {
 	spec, err := p.Spec()
 	if err == nil {
@@ -38,7 +38,7 @@ func (p *Program) Beside() (Spec, error) {
 	})
 	return Spec{
 		Env: env, WorkingDirectory: spec.WorkingDirectory, SpareDirectory: spec.SpareDirectory, User: spec.User, Ulimits: spec.Ulimits,
-		Group: spec.Group, Guest: true, Claim: spec.Claim, Container: spec.Container,
+		Group: spec.Group, Guest: true, Claim: spec.Claim, Container: spec.Container, Pause: spec.Pause,
 	}, nil
 }
 

@@ -59,6 +59,7 @@ type Program struct {
 	onPMI   func(PMINews) // may be nil
 	standby atomic.Pointer[StandbyStatus]
 	hangs   atomic.Value // Status.Hangs
+	paused  atomic.Int64 // Status.PausedAt
 	mute    atomic.Bool  // the keeper was adopted before its first status, and has sent none since
 
 	onLogFileError func(why string) // may be nil
@@ -140,6 +141,7 @@ func Adopt(dir, mark string) (*Program, error) {
 		return nil, fmt.Errorf("adopt a keeper: %w", err)
 	}
 	p.group = p.last.Group
+	p.paused.Store(int64(p.last.PausedAt))
 	return p, nil
 }
 
@@ -197,6 +199,7 @@ func (p *Program) wait(from io.Reader, started func()) (Status, error) {
 	for {
 		p.keeper.Store(int64(s.Keeper))
 		p.hangs.Store(s.Hangs)
+		p.paused.Store(int64(s.PausedAt))
 		if s.Started && started != nil {
 			p.standby.Store(s.Standby)
 			started()
@@ -268,7 +271,7 @@ func (p *Program) readNews(news *bufio.Reader, s *Status) error {
 			return err
 		}
 		line := newsLine{Status: *s}
-		line.Hangs = ""
+		line.Hangs, line.PausedAt = "", 0
 		line.Standby, line.Group = nil, nil // Unmarshal would overwrite values that others still read
 		if json.Unmarshal(text, &line) != nil {
 			continue
@@ -304,6 +307,12 @@ func (p *Program) StopNow(grace time.Duration) {
 
 // Kill kills the program and all its descendants at once.
 func (p *Program) Kill() { p.Stop(0, "") }
+
+// PausedAt returns Status.PausedAt of the latest status.
+func (p *Program) PausedAt() time.Duration { return time.Duration(p.paused.Load()) }
+
+// Resume lets a paused program go on, unless its lease is still over or a stop has come before.
+func (p *Program) Resume() { p.order(order{Resume: true}) }
 
 // Signal sends a signal to the program, or with Spec.SignalGroup to its process group.
 func (p *Program) Signal(s syscall.Signal) { p.order(order{Signal: s}) }

@@ -5,7 +5,8 @@
 // keeper leads a session, starts the program in a process group, and reaps whatever the program
 // leaves. Two pipes connect them: on one the agent writes orders, on the other the keeper writes
 // the program's status. The end of either says that the other side has gone. Nothing polls: while
-// nothing happens, a keeper only touches its directories against cleaners, a few times an hour.
+// nothing happens, a keeper only touches its directories against cleaners, a few times an hour,
+// and reads the lease of its host when the one that it knows has ended.
 //
 // On a host of the pool, a keeper waits for a new program if the last has left no process. So a
 // world that restarts needs no new keepers.
@@ -70,6 +71,8 @@
 //	keeper_error_file.go     the exception that the program leaves
 //	keeper_locks.go          the locks on its port and its directories
 //	keeper_stop.go           orders, stops, and the processes that outlive the program
+//	keeper_shell.go          signals for the programs below a shell
+//	keeper_pause.go          the pause of a program whose host has no lease
 //	keeper_pass.go           the stop signal when a user sends it, and the run goes on
 //	keeper_abandon.go        a program that outlives SIGKILL
 //	keeper_fault.go          whether the machine has caused a failure
@@ -112,6 +115,7 @@
 //	shared_stored_texts.go   facts that a Status, also of an older keeper, has only as a sentence
 //	shared_wording.go        the advice in a Status, reworded for a batch script
 //	shared_wire.go           the encoding of a Spec; orders; the messages of a Reader
+//	shared_lease*.go         the lease of the host, in memory that all its keepers share
 //	shared_pmi.go            the messages about PMI
 //	shared_channel.go        the messages between a keeper and a batch node
 //	shared_standby.go        the messages about standby

@@ -8,8 +8,8 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// wrappedTimeout bounds the search for an MPI program among the arguments of a wrapper. The search
-// only serves a warning, and an argument may lead into a dead mount that the program never uses.
+// wrappedTimeout bounds the search for an MPI program among the arguments of a wrapper. An
+// argument may lead into a dead mount that the program never uses.
 const wrappedTimeout = 500 * time.Millisecond
 
 // guess describes the program of a command, as far as its files show. The guess skips a leading
@@ -37,31 +37,32 @@ func guessProgram(files userpath.FS, s Spec, path, line string) (g guess) {
 	return g
 }
 
-// warnOfLoneRanks warns in the output of rank 0 if each rank of an MPI program will run alone. A
-// program that is linked against MPICH gets PMI, so it needs no warning.
-func (k *process) warnOfLoneRanks(linked exe.MPIFamily) {
+// refuseLoneRanks returns an error if each rank of an MPI program would run alone, and succeed. A
+// program that is linked against MPICH gets PMI. One behind a wrapper does not, since the variables
+// of PMI change what Accelerate and Lightning do, and the wrapper may run those too.
+func (k *process) refuseLoneRanks(linked exe.MPIFamily) error {
 	s := k.spec
-	if s.MPI == nil || s.MPI.Rank != 0 || s.Standby.parks() || linked == exe.MPICH {
-		return
+	if s.MPI == nil || s.Standby.parks() || linked == exe.MPICH {
+		return nil
 	}
 	name := "this program"
 	if linked == exe.NoMPI {
 		name, linked = k.awaitWrappedMPI(s)
 	}
-	const text = "%s %s, so each rank runs alone as a job of size 1: use %s, or --mpi=false to hide this warning"
-	warn := func(problem, remedy string) { warnProgram(k.files.stderr, fmt.Sprintf(text, name, problem, remedy)) }
+	const text = "%s %s, so each rank would run alone as a job of size 1: use %s, or --mpi=false if that is intended"
 	switch {
-	case linked == exe.OpenMPI:
-		warn("is linked against Open MPI", "--mpirun")
+	case linked == exe.OpenMPI && s.MPI.Size > 1:
+		return fmt.Errorf(text, name, "is linked against Open MPI", "--mpirun")
 	case linked == exe.MPICH && s.MPI.IfLinked:
-		warn("is an MPI program behind a wrapper", "--mpi")
+		return fmt.Errorf(text, name, "is an MPI program behind a wrapper", "--mpi")
 	case linked == exe.EitherMPI && s.MPI.IfLinked:
-		warn("does not show which MPI it uses", "--mpi for MPICH, --mpirun for Open MPI")
+		return fmt.Errorf(text, name, "does not show which MPI it uses", "--mpi for MPICH, --mpirun for Open MPI")
 	}
+	return nil
 }
 
-// awaitWrappedMPI searches the arguments of a command for an MPI program, and returns its quoted
-// name and its family. It gives up after wrappedTimeout.
+// awaitWrappedMPI searches a command and its script for an MPI program, and returns its quoted name
+// and its family. It gives up after wrappedTimeout.
 func (k *process) awaitWrappedMPI(s Spec) (string, exe.MPIFamily) {
 	var name string
 	var family exe.MPIFamily
@@ -70,6 +71,9 @@ func (k *process) awaitWrappedMPI(s Spec) (string, exe.MPIFamily) {
 		defer close(done)
 		_ = userpath.As(s.User, nil, func(files userpath.FS) {
 			name, family = exe.WrappedMPI(filesOf(s, files), s.command())
+			if family == exe.NoMPI {
+				name, family = exe.ScriptedMPI(filesOf(s, files), s.command())
+			}
 		})
 	}()
 	select {

@@ -48,18 +48,17 @@ func TestGuessProgram(t *testing.T) {
 	}
 }
 
-func TestLoneRanks_GetOneWarning(t *testing.T) {
+func TestLoneRanks_AreRefused(t *testing.T) {
 	need.RealTime(t) // wrappedTimeout bounds the search
 	t.Parallel()
 	set := withPrograms(t)
 	output := func(line string, mpi MPI) string {
 		s := run(t, "", func(s *Spec) { s.MPI = &mpi; set(s, line) })
-		s.end()
-		return s.log()
+		return s.end().Failure
 	}
 	require.Regexp(t, `"solver" is an MPI program behind a wrapper, .*: use --mpi,`, output("true solver", MPI{IfLinked: true}))
 	require.Contains(t, output("true ./abi", MPI{IfLinked: true}), "--mpi for MPICH, --mpirun for Open MPI")
-	require.Empty(t, output("true solver", MPI{IfLinked: true, Rank: 1}))
+	require.Contains(t, output("true solver", MPI{IfLinked: true, Rank: 1}), "use --mpi,")
 	require.Empty(t, output("true solver", MPI{}))
 }
 

@@ -13,13 +13,15 @@ import (
 // bequeath gives the keeper the tag and the oom_score_adj of a rank until restore is called, so
 // that a program inherits them from its first instruction. The tag is stored as RLIMIT_LOCKS, which
 // Linux ignores. If the machine refuses either setting, the program runs without it.
-func bequeath(tag uint64) (restore func()) {
+func bequeath(tag uint64, reservesMemory bool) (restore func()) {
 	var locks unix.Rlimit
 	tagged := unix.Getrlimit(unix.RLIMIT_LOCKS, &locks) == nil &&
 		unix.Setrlimit(unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: tag, Max: locks.Max}) == nil
 	own, known := oomScore()
-	if known {
+	if known && reservesMemory {
 		setOOMScore(rankScore(own))
+	} else if known {
+		setOOMScore(highestScore)
 	}
 	return func() {
 		if known {

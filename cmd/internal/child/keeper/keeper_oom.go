@@ -33,12 +33,13 @@ const (
 	oomScoreFile = "oom_score_adj" // in ownProcDir
 )
 
-// guestScore is the oom_score_adj of a guest, so that the kernel kills it before the rank.
-const guestScore = "1000"
+// highestScore is the oom_score_adj of programs without reserved memory: guests, parked processes
+// and ranks without --memory. The kernel treats them as if they used all memory once more.
+const highestScore = 1000
 
-// rankScore returns the oom_score_adj of a rank, given the keeper's. With 500 more, the kernel
-// treats the rank as if it used another half of all memory. A rank never gets a negative value.
-func rankScore(keeper int) int { return min(max(keeper+500, 0), 1000) }
+// rankScore returns the oom_score_adj of a rank with reserved memory, given the keeper's. It lies
+// just above that, and is never negative.
+func rankScore(keeper int) int { return min(max(keeper+100, 0), highestScore) }
 
 // oomScore returns the oom_score_adj of this process.
 func oomScore() (score int, known bool) {

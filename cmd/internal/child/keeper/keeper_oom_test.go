@@ -257,7 +257,7 @@ func TestProgram_OutOfMemory(t *testing.T) {
 }
 
 func TestRankScore(t *testing.T) {
-	for agent, want := range map[int]int{-1000: 0, -500: 0, -100: 400, 0: 500, 200: 700, 998: 1000} {
+	for agent, want := range map[int]int{-1000: 0, -500: 0, -100: 0, 0: 100, 200: 300, 998: 1000} {
 		require.Equal(t, want, rankScore(agent), "agent %d", agent)
 	}
 }
@@ -272,7 +272,7 @@ func TestProgram_IsPreferredAsVictim(t *testing.T) {
 	keepers := map[int]bool{}
 	for range 2 {
 		log := filepath.Join(t.TempDir(), "log")
-		spec := Spec{Program: "sh", Args: []string{"-c", "cat /proc/self/oom_score_adj & wait"}, Log: log}
+		spec := Spec{Program: "sh", Args: []string{"-c", "cat /proc/self/oom_score_adj & wait"}, Log: log, ReservesMemory: true}
 		// Without a directory, a slow read of the error file would retire the keeper.
 		spec.Dir = filepath.Join(t.TempDir(), "rank")
 		p, err := starter.Start(spec, "MUSTER_RUN="+log, nil)

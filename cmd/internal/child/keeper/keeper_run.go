@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/sys/cgroupfs"
+	"muster/cmd/internal/sys/proc"
 )
 
 const (
@@ -41,6 +41,7 @@ type process struct {
 	guard   *guard        // nil if the program has no group of its own
 	pmi     *pmiServer    // nil if the program has no PMI
 	reaped  chan struct{} // closed when no child is left
+	pauser  *pauser       // nil without Spec.Pause
 	parked  *parked       // nil unless a process waits to become the program
 	standby standbyFiles
 
@@ -58,10 +59,12 @@ type process struct {
 	unmatched map[syscall.Signal]time.Time // like heard, but takeUnmatched removes the signals that explain an order
 	heard     map[syscall.Signal]time.Time // when the keeper itself last received each signal
 	passed    *passedSignal                // the last one; nil if there was none
+	workers   []proc.Entry                 // those below a shell that have had the stop signal
 	deadline  *time.Timer                  // kills all processes; nil before the first stop
 	until     time.Time                    // when deadline fires
 	used      Usage                        // by the processes that were reaped
 	exited    bool                         // the program was reaped, so another process may have its id
+	isDoomed  bool                         // it was killed during a pause, so nothing of it may go on
 	over      bool                         // nothing may be signalled, since the keeper may have another program
 
 	// These are for the last line of Spec.LogFile, see whyEnded.
@@ -114,10 +117,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	finishScratch := k.spec.Scratch.protect(k.spec)
 
 	// Start the program. It inherits the settings that the keeper has at that moment.
-	restore := bequeath(k.spec.Tag) // sets the tag and the OOM score
-	if k.spec.Guest {
-		_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
-	}
+	restore := bequeath(k.spec.Tag, k.spec.ReservesMemory) // sets the tag and the OOM score
 	allowHugePages()
 	setTimerSlack(k.spec.TimerSlack)
 	k.watchStart(unlock) // obeys a stop even if the start hangs
@@ -125,6 +125,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		_, _ = k.files.stderr.WriteString("muster: note: " + note + "\n")
 	}
 	pid, code, err := k.start()
+	defer k.pauser.close()
 	resume := k.settleStart() // orders wait until resume
 	disableHugePages()
 	restore()
@@ -143,6 +144,9 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	done := make(chan struct{})
 	defer close(done)
 	go k.recordSignals(signals, done)
+	if k.pauser != nil {
+		go k.followLease(done)
+	}
 	startup := min(time.Duration(max(k.spec.Ranks, 1))*startupPerRank, maxStartup)
 	defer time.AfterFunc(startup, forgetStartup).Stop() // frees memory
 	end := k.awaitEnd(pid, finishScratch)
@@ -254,7 +258,7 @@ func (k *process) publishEnd(end ending, reusable bool) {
 		if k.deadline != nil {
 			k.deadline.Stop()
 		}
-		s.Ended, s.Reusable = true, reusable
+		s.Ended, s.Reusable, s.PausedAt = true, reusable, 0
 		s.Left = end.left
 		s.Usage = end.usage
 		s.Group = end.spareGroup

@@ -17,7 +17,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/sys/cgroupfs"
 	"muster/cmd/internal/sys/proc"
 )
 
@@ -80,9 +79,8 @@ func (p *parked) start(news, journal *os.File) (err error) {
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}
-	restore := bequeath(p.spec.Tag) // the process inherits this and the following settings
+	restore := bequeath(p.spec.Tag, p.spec.ReservesMemory) // the process inherits this and the following settings
 	defer restore()
-	_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
 	allowHugePages()
 	defer disableHugePages()
 	setTimerSlack(p.spec.TimerSlack)

@@ -22,6 +22,10 @@ func (k *process) start() (pid int, code uint32, err error) {
 	if err := checkUnchanged(s.ownGroup()); err != nil {
 		return 0, CodeCannotRun, err
 	}
+	k.pauser, err = newPauser(s.Pause)
+	if err != nil {
+		return 0, CodeCannotRun, err
+	}
 	var file programFile
 	inspect := inspectProgram
 	if s.Container != nil {
@@ -43,7 +47,9 @@ func (k *process) start() (pid int, code uint32, err error) {
 		Files: []uintptr{k.files.stdin.Fd(), k.files.stdout.Fd(), k.files.stderr.Fd()},
 		Sys:   k.systemAttributes(),
 	}
-	k.warnOfLoneRanks(file.guessed.linked)
+	if err := k.refuseLoneRanks(file.guessed.linked); err != nil {
+		return 0, CodeCannotRun, err
+	}
 	k.pmi, err = offerPMI(s.MPI, file.guessed.linked, k.files.stderr)
 	if err != nil {
 		return 0, CodeCannotRun, err

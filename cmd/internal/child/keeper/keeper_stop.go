@@ -25,8 +25,9 @@ import (
 // that have not had it. After a stop they have until its deadline. Otherwise they have
 // leftoverGrace, or a longer Spec.Grace if an earlier signal may have made them save their work.
 //
-// For example, a script is stopped with a grace of 30 s, and exits after 1 s. Without
-// Spec.SignalGroup its child gets the signal only then, and is killed 29 s later.
+// For example, a program is stopped with a grace of 30 s, and exits after 1 s. Without
+// Spec.SignalGroup its child gets the signal only then, and is killed 29 s later. keeper_shell.go
+// has the rules for a program that is a shell.
 
 // reach is how far the stop signal has come. Each value includes those before it.
 type reach int
@@ -47,6 +48,7 @@ func (k *process) endRest(program int, ended unix.WaitStatus) string {
 		until = time.Now().Add(k.spec.Grace) // no stop may follow, since the agent may be away
 	}
 	if reached < reachedGroup {
+		k.awaitWorkers()
 		_ = unix.Kill(-program, k.spec.StopSignal)
 	}
 	if reached < reachedAll && !k.awaitReaped(broadcastDelay) {
@@ -72,6 +74,9 @@ func (k *process) endRest(program int, ended unix.WaitStatus) string {
 func (k *process) noteExit(ended unix.WaitStatus) (reached reach, saving bool) {
 	k.mu.Lock()
 	k.exited = true
+	if k.isPaused() {
+		k.killPaused()
+	}
 	reached = k.reached
 	k.mu.Unlock()
 	stopSignals := k.stopSignals()
@@ -162,6 +167,14 @@ func (k *process) carryOut(o order) {
 		o.OOM, o.Signal, o.PMI, o.Notice = 0, 0, nil, nil
 	}
 	k.noteExplanation(o)
+	k.unlessOver(func() {
+		if o.Resume {
+			k.resume()
+		}
+		if k.isPaused() && o.Signal == syscall.SIGCONT {
+			o.Signal = 0
+		}
+	})
 	if o.OOM != 0 {
 		k.oom.recount(o.OOM)
 	}
@@ -289,6 +302,13 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 	if !k.exited {
 		k.stoppedFor = cmp.Or(k.stoppedFor, reason, k.explanation)
 	}
+	if k.isPaused() && !k.over {
+		if !k.asked {
+			k.asked, k.sent, k.reason = true, true, reason
+		}
+		k.killPaused()
+		grace = 0
+	}
 	if byHost && !k.asked {
 		k.channel.tellStop(reason)
 	}
@@ -301,6 +321,11 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 	}
 	k.until = until
 	k.deadline = time.AfterFunc(grace, func() {
+		k.unlessOver(func() {
+			if k.isPaused() {
+				k.killPaused()
+			}
+		})
 		k.oom.beforeKill() // so that this SIGKILL is not blamed on memory
 		k.killAll(k.killEverything)
 	})
@@ -324,6 +349,10 @@ func (k *process) stopSignals() []syscall.Signal {
 func (k *process) ask() {
 	k.unlessOver(func() {
 		k.sent = true
+		if k.isPaused() {
+			k.killPaused()
+			return
+		}
 		broadcast := k.takeUnmatched(time.Now().Add(-broadcastWindow), k.stopSignals()...)
 		passed := k.reachedByPassed()
 		switch {
@@ -346,8 +375,11 @@ func (k *process) signal(s syscall.Signal) reach {
 		return reachedGroup
 	case k.exited:
 		return reachedNone
+	case k.spec.SignalsPassShells && isShell(k.status.Program):
+		k.signalThroughShell(s)
+	default:
+		_ = unix.Kill(k.status.Program, s)
 	}
-	_ = unix.Kill(k.status.Program, s)
 	return reachedProgram
 }
 

@@ -61,6 +61,8 @@ type Spec struct {
 	Ranks uint32
 	// StartBy is the time on the clock of Uptime after which the program is not started; 0 = none.
 	StartBy time.Duration
+	// Pause ties the program to the lease of its host, see keeper_pause.go; nil = it never pauses.
+	Pause *Pause `json:",omitempty"`
 	// Keep is how long the program may run without an agent.
 	Keep time.Duration
 	// StopSignal asks the program to end; Grace is how long it has when no agent says otherwise.
@@ -68,6 +70,10 @@ type Spec struct {
 	Grace      time.Duration
 	// SignalGroup sends all signals to the process group of the program, and not to it alone.
 	SignalGroup bool
+	// SignalsPassShells also sends them to the programs below a shell, see keeper_shell.go.
+	SignalsPassShells bool `json:",omitempty"`
+	// ReservesMemory makes the kernel prefer other ranks as victims when the host has no more.
+	ReservesMemory bool `json:",omitempty"`
 	// Group is the control group in which the program starts; nil = that of the keeper.
 	Group *Group
 	// Guest means that Group belongs to another program, such as the rank beside which a command

@@ -25,6 +25,8 @@ type Status struct {
 	Hangs string `json:",omitempty"`
 	// Started is true once the program runs.
 	Started bool
+	// PausedAt is when the program was paused, on the clock of Uptime; 0 while it is not paused.
+	PausedAt time.Duration `json:",omitempty"`
 	// Ended is true once nothing of it is left, or it could not be started.
 	Ended bool
 	// Code and Signal are how the program ended. Failure says why it was not started, why it had to

@@ -73,6 +73,8 @@ type order struct {
 	Explanation string `json:",omitempty"`
 	// Notice is passed on, see Program.Tell.
 	Notice []byte `json:",omitempty"`
+	// Resume ends a pause, see Program.Resume.
+	Resume bool `json:",omitempty"`
 	// SendSpec requests the Spec, see Program.Beside.
 	SendSpec bool `json:",omitempty"`
 	// PMI concerns the PMI of the program.

@@ -77,7 +77,7 @@ func (r remainingJobs) print(t *render.Buffer, owner string) {
 	}
 	t.Line("%s still has %s, with %s in use and %s: %s.", owner, render.Plural(uint32(len(r.lasting)), "job"),
 		render.Plural(gpus, "GPU"), render.Plural(waitingTasks, "waiting task"), namesOfJobs(r.lasting))
-	t.Line("They keep running until you stop them with 'muster cancel JOB'. To list them, run 'muster jobs --owner %s'.", owner)
+	t.Line("Their ranks keep running until you stop them with 'muster cancel JOB'. To list them, run 'muster jobs --owner %s'.", owner)
 }
 
 // namesOfJobs lists the first few jobs, and counts the others.

@@ -23,7 +23,7 @@ import (
 	"muster/transport/input"
 )
 
-// scheduleFlags are the flags of cordon, uncordon and drain.
+// scheduleFlags are the flags of cordon, uncordon, drain and remove-host.
 type scheduleFlags struct {
 	verb    string
 	request *musterv1.ScheduleHostRequest
@@ -31,8 +31,8 @@ type scheduleFlags struct {
 	noWait  bool
 }
 
-// NewSchedule returns the command that verb names: cordon, uncordon or drain. All three set the
-// scheduling state of a host, which decides whether the host gets work.
+// NewSchedule returns the command that verb names: cordon, uncordon, drain or remove-host. All of
+// them decide whether a host gets work.
 func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	req := &musterv1.ScheduleHostRequest{}
 	f := &scheduleFlags{verb: verb, request: req}
@@ -51,8 +51,14 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	case "cordon":
 		req.State = musterv1.Scheduling_STATE_CORDONED
 		cmd.Short = "Stop scheduling new jobs on a host"
-		cmd.Long = "Stop scheduling new jobs on a host. Ranks that are already on the host keep running."
+		cmd.Long = `Stop scheduling new jobs on a host. Ranks that are already on the host keep running.
+
+Jobs wait up to five minutes for a lost host, since it may only be cut off. If you know that its
+machine is off, --powered-off ends that wait. If a new agent has taken the name of the host, the
+flag refers to the programs of the earlier agent.`
 		cmd.Example += ` --reason "new disk"`
+		flagdef.Bool(cmd, &req.IsOff, "powered-off", false,
+			"state that the machine of this lost host is off, so that its jobs fail or restart now; if it still runs, a rank can run twice")
 	case "uncordon": // The zero req.State lets the host get work.
 		cmd.Short = "Resume scheduling on a host after a cordon, a drain or a failed check"
 		cmd.Long = `Resume scheduling on a host after a cordon, a drain or a failed check. This also resets the host's
@@ -60,27 +66,40 @@ failure count, and ends the alarm about missing GPUs. To return a GPU that is ou
 specify it with --gpu.`
 	case "drain":
 		req.State = musterv1.Scheduling_STATE_DRAINING
-		cmd.Short = "Move or stop the jobs on a host, and stop scheduling new jobs on it"
-		cmd.Long = `Stop scheduling new jobs on a host, and ask its ranks to exit. A job with --restart or --requeue
-restarts on other hosts as soon as they have capacity. This restart does not count against
---max-restarts. Any other job is stopped entirely, including its ranks on other hosts.
+		cmd.Short = "Move the restartable jobs off a host, and wait for the others to end"
+		cmd.Long = `Stop scheduling new jobs on a host, and move the jobs that have --restart. They restart on other
+hosts as soon as those have capacity, which does not count against --max-restarts. All other jobs
+keep running until they end, including those of sbatch and those with only --requeue.
+
+With --yes, the drain stops those jobs too, including their ranks on other hosts. Jobs of sbatch and
+jobs with --requeue then start again from the beginning, and the others end for good. On a terminal,
+the command offers to stop them.
 
 The command waits until nothing is running on the host. It waits indefinitely unless you specify
---timeout.`
-		cmd.Example += ` --grace 5m --reason "new disk"`
+--timeout. If you interrupt the command, the drain continues.`
+		cmd.Example += ` --reason "new disk"` + "\n  muster drain node-c --yes --grace 5m"
+		flagdef.Bool(cmd, &req.StopAll, "yes", false, "also stop the jobs without --restart, instead of waiting for them")
 		flagdef.Grace(cmd, &f.grace, "grace", 0,
 			"time that each rank has to exit before it is killed (default: the job's grace period)")
 		flagdef.Bool(cmd, &f.noWait, "no-wait", false, "return without waiting for the ranks to exit")
+	case "remove-host":
+		req.Remove = true
+		cmd.Short = "Remove a host that will not return from the pool"
+		cmd.Long = `Remove a host that has left or is lost, along with its labels and its cordon. Without this command,
+the pool remembers such a host for the retention period, and a cordoned host indefinitely.
+
+Stop the agent first. If an agent with that name starts later, it joins as a new host. To keep the
+agent out, revoke its identity.`
 	}
 	cmd.Long += `
 
 HOST can be a list, such as 'gpu[1-6]' or gpu1,gpu4. The command changes all of its hosts at once.
 If any host in the list is unknown, the command changes nothing.`
-	if verb != "drain" {
+	if verb == "cordon" || verb == "uncordon" {
 		cmd.Example += "\n  muster " + verb + " node-c --gpu 3"
 		flagdef.Names(cmd, &req.Gpus, "gpu", nil, "numbers or names of individual GPUs to act on, instead of the whole host")
 	}
-	if verb != "uncordon" {
+	if verb == "cordon" || verb == "drain" {
 		flagdef.Text(cmd, &req.Reason, "reason", "", "reason to show to users")
 	}
 	if verb == "drain" {
@@ -117,8 +136,14 @@ func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, list string) er
 		if err := checkHostsExist(requestCtx, cluster, hosts); err != nil {
 			return err
 		}
+		if err := f.adaptToOldRules(requestCtx, cluster, hosts); err != nil {
+			return err
+		}
 		results, err := f.send(ctx, c.Timeout, cluster, hosts)
 		if err != nil {
+			return err
+		}
+		if err := f.offerToStop(ctx, c, cmd, cluster, results); err != nil {
 			return err
 		}
 		lines, err := f.finish(ctx, cmd, cluster, results)
@@ -232,10 +257,10 @@ func (f *scheduleFlags) finish(ctx context.Context, cmd *cobra.Command, cluster 
 	if f.request.ByNs != 0 {
 		return describePlannedDrains(ctx, cmd.ErrOrStderr(), cluster, f.request, results), nil
 	}
-	waits := f.request.State == musterv1.Scheduling_STATE_DRAINING && !f.noWait
+	waits := f.isDrainNow() && !f.noWait
 	if waits {
 		for _, r := range results {
-			err := waitDrained(ctx, cluster, r.Host, r.answer.GetOperation(), cmd.ErrOrStderr())
+			err := waitDrained(ctx, cluster, r, cmd.ErrOrStderr())
 			if err != nil {
 				return nil, err
 			}
@@ -247,14 +272,20 @@ func (f *scheduleFlags) finish(ctx context.Context, cmd *cobra.Command, cluster 
 	for _, r := range results {
 		state := fsm.SchedulingName(r.answer.GetScheduling().GetState())
 		worlds := ""
-		if waits {
+		switch {
+		case waits:
 			state = "drained"
+		case f.request.Remove:
+			state = "removed"
 		}
 		switch {
 		case readsWorlds && waits:
 			worlds = describeDrainedWorlds(ctx, cluster, r.answer.GetWorlds(), movesEnd)
 		case readsWorlds:
 			worlds = describeDrainingWorlds(ctx, cluster, r.answer.GetWorlds())
+		}
+		if !waits && f.isDrainNow() {
+			worlds += listSentence("Waiting for", r.answer.GetAwaitedWorlds())
 		}
 		lines = append(lines, f.hostSentence(r.Host, state)+worlds)
 	}
@@ -275,13 +306,17 @@ func (f *scheduleFlags) hostSentence(host, state string) string {
 }
 
 // waitDrained waits until the host runs no world, not even one that was stopping before the drain,
-// or has left the cluster. operation identifies the stop that the drain began, and is 0 for none.
-func waitDrained(ctx context.Context, cluster *client.Cluster, host string, operation uint64, warnings io.Writer) error {
+// or has left the cluster.
+func waitDrained(ctx context.Context, cluster *client.Cluster, drain *scheduled, warnings io.Writer) error {
+	host, operation := drain.Host, drain.answer.GetOperation()
 	hadRanks := operation != 0
-	for {
+	for began := time.Now(); ; {
 		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{host}})
 		if err != nil {
 			return err
+		}
+		if len(answer.GetHosts()) > 0 && wasOpened(drain, answer.Hosts[0]) {
+			return fmt.Errorf("host %s is not drained: it was uncordoned meanwhile, and takes jobs again", host)
 		}
 		if len(answer.GetHosts()) == 0 || !render.RunsJobs(answer.Hosts[0]) {
 			if !hadRanks {
@@ -294,9 +329,14 @@ func waitDrained(ctx context.Context, cluster *client.Cluster, host string, oper
 		case <-ctx.Done():
 			worlds := cmp.Or(render.HostWorlds(answer.Hosts[0]), "jobs of other teams")
 			return fmt.Errorf("host %s still runs %s: %w", host, worlds, context.Cause(ctx))
-		case <-time.After(100 * time.Millisecond):
+		case <-time.After(min(max(time.Since(began)/20, 100*time.Millisecond), 2*time.Second)): // jobs may take days
 		}
 	}
+}
+
+// wasOpened reports whether a host that a drain has closed is open again.
+func wasOpened(drain *scheduled, h *musterv1.HostView) bool {
+	return drain.answer.GetScheduling().GetWaits() && h.GetScheduling().GetState() == musterv1.Scheduling_STATE_UNSPECIFIED
 }
 
 // checkDrained checks that the ranks of a drained host are known to have ended. It warns if the

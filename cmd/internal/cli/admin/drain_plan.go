@@ -23,9 +23,9 @@ func addByAndStateDir(c *base.Globals, cmd *cobra.Command, req *musterv1.Schedul
 	var stateDir string
 	cmd.Long += `
 
-With --by, the command cordons the host and returns immediately. The drain starts after the
-specified time, unless you cancel it with uncordon or cordon. Until then, all jobs keep running.
-The command names the jobs that the drain will stop, or requeue without a checkpoint.
+With --by, the command cordons the host and returns immediately. After the specified time, the drain
+stops all jobs as with --yes, unless you cancel it with uncordon or cordon. Until then, all jobs keep
+running. The command names the jobs that the drain will stop, or requeue without a checkpoint.
 
 A job that has a restart policy and reports its checkpoints is moved right after a checkpoint. It
 moves after its next checkpoint if other hosts have capacity, and otherwise after its last
@@ -48,6 +48,9 @@ With --backfill, the host still starts jobs whose time limit and grace period en
 		req.ByNs = int64(by)
 		if by < 0 || by > 365*24*time.Hour {
 			return parse.Usagef("--by %v: give 0 to a year", by)
+		}
+		if cmd.Flags().Changed("by") {
+			req.StopAll = by == 0 // a deadline stops all jobs in any case
 		}
 		if req.Backfill && by == 0 {
 			return parse.Usagef("--backfill requires a deadline: add --by, such as --by 48h")
@@ -120,6 +123,8 @@ func describePlannedDrain(req *musterv1.ScheduleHostRequest, host string, answer
 	switch {
 	case plan.GetDrainByNs() == 0:
 		return fmt.Sprintf("Host %s is already draining.", host)
+	case plan.GetWaits():
+		return fmt.Sprintf("Host %s is draining, and stops its remaining jobs in %v.", host, left)
 	case plan.GetBackfill():
 		return fmt.Sprintf("Host %s takes only jobs that end before its drain, which begins in %v.", host, left)
 	case req.Backfill:

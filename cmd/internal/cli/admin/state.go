@@ -71,6 +71,9 @@ Processes that are recorded in the file and are still running keep running. Worl
 the file are removed. Their programs receive the stop signal, and are killed when the world's
 --grace period is over.
 
+A restore does not run a job again. A job that this cluster has seen end stays ended. A job that may
+have run after the backup is held until you run 'muster release --restored'.
+
 The command shows what would change and asks for confirmation. In scripts and pipes, pass --yes. It
 warns you if the file was saved with a different secret. It also warns you if the file records a
 manager process, because the cluster stops all jobs if that process is gone.
@@ -114,6 +117,18 @@ func restoreState(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool)
 		scanner.warn(ctx, cmd.ErrOrStderr(), cluster)
 		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
 			t.Line("Restored %s with %s.", render.Plural(answer.GetWorlds(), "world"), render.Plural(answer.GetProcs(), "proc"))
+			if n := answer.GetEnded(); n > 0 {
+				t.Line("Jobs that have ended since the backup, and stay ended: %d.", n)
+			}
+			if n := answer.GetUnconfirmed(); n > 0 {
+				t.Line("Jobs that continue if their hosts still run them, and are otherwise held or fail: %d.", n)
+			}
+			if n := answer.GetHeld(); n > 0 {
+				t.Line("Jobs that are held, since they may have run after the backup: %d.", n)
+			}
+			if answer.GetHeld()+answer.GetUnconfirmed() > 0 {
+				t.Line("Review the held jobs with 'muster jobs --all', then run 'muster release --restored'.")
+			}
 			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {
 				t.Line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.",
 					answer.GetIdentities(), render.OneLine(names))

@@ -35,7 +35,7 @@ func writeConversion(t *render.Buffer, r *migrate.Report) {
 		t.Line("  Worlds that end, since running programs cannot be taken over: %s", render.OneLine(strings.Join(r.Ended, ", ")))
 	}
 	if len(r.Waiting) > 0 {
-		t.Line("  Worlds that never ran, and will start on any hosts with free capacity: %s", render.OneLine(strings.Join(r.Waiting, ", ")))
+		t.Line("  Worlds that never ran, and are held until 'muster release --restored': %s", render.OneLine(strings.Join(r.Waiting, ", ")))
 	}
 	if r.Hosts > 0 {
 		t.Line("  Hosts that are lost until new agents join: %d", r.Hosts)

@@ -2,6 +2,7 @@ package base
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"strings"
 
@@ -10,6 +11,11 @@ import (
 
 // Ask prints a question, and returns the line that the user types.
 func Ask(cmd *cobra.Command, question string) (string, error) {
+	return AskUntil(cmd.Context(), cmd, question)
+}
+
+// AskUntil is Ask for a question that lapses when ctx ends.
+func AskUntil(ctx context.Context, cmd *cobra.Command, question string) (string, error) {
 	fmt.Fprint(cmd.ErrOrStderr(), question)
 	answers := make(chan string, 1)
 	go func() { // After an interrupt, this goroutine lasts until the process exits.
@@ -17,8 +23,8 @@ func Ask(cmd *cobra.Command, question string) (string, error) {
 		answers <- strings.TrimSpace(line)
 	}()
 	select {
-	case <-cmd.Context().Done():
-		return "", cmd.Context().Err()
+	case <-ctx.Done():
+		return "", ctx.Err()
 	case answer := <-answers:
 		return answer, nil
 	}

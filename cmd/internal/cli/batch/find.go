@@ -24,13 +24,9 @@ type foundIDs struct {
 	lastNumber uint64
 }
 
-// findIDs looks up some ids. An unknown one is no error.
-func findIDs(ctx context.Context, cluster *client.Cluster, ids []jobID) (*foundIDs, error) {
-	return findIDsInPool(ctx, cluster, ids, false)
-}
-
-// findIDsInPool is findIDs, which may also find the jobs of other teams.
-func findIDsInPool(ctx context.Context, cluster *client.Cluster, ids []jobID, withPool bool) (*foundIDs, error) {
+// findIDs looks up some ids, with withPool also among the jobs of other teams. An unknown one is no
+// error.
+func findIDs(ctx context.Context, cluster *client.Cluster, ids []jobID, withPool bool) (*foundIDs, error) {
 	var numbers []uint64
 	for _, id := range ids {
 		numbers = append(numbers, id.number)

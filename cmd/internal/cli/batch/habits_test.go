@@ -34,7 +34,7 @@ func TestOptions_OfNewerSlurmKeepOldAbbreviations(t *testing.T) {
 		given, _, err := options.Parse(strings.Fields("--segment 4 --oom-kill-step=1 --consolidate-segments --cons ib --tres-bind x"), "")
 		require.NoError(t, err)
 		assert.Equal(t, "ib", given.Value("constraint"))
-		_, err = given.Check()
+		_, err = given[len(given)-1:].Check()
 		assert.ErrorContains(t, err, "use --gpu-bind")
 	}
 	parsedCall(t, squeueOptions, "--only-job-state")

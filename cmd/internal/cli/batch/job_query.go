@@ -119,7 +119,7 @@ func (q *jobQuery) readIDs(ctx context.Context, cluster *client.Cluster) ([]*job
 	if err != nil {
 		return nil, nil, err
 	}
-	found, err := findIDsInPool(ctx, cluster, q.ids, q.withPool)
+	found, err := findIDs(ctx, cluster, q.ids, q.withPool)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -18,6 +18,10 @@ import (
 //	a job or an element                                that, in the generation of the id
 //	an element of an array that is only in the history the array, if all its tasks have ended alike
 //	perhaps a forgotten task with the wrong outcome    nothing, since it is refused
+//	perhaps a forgotten task, with the right outcome   nothing, with a note
+//	another team's job that squeue shows               nothing, since it is refused
+//	no job that there has been, except for 0           nothing, since it is refused
+//	an unknown job whose outcome counts                nothing, since it is refused
 //	anything else that is unknown                      nothing, with a note
 
 // findDependencies returns the flags of submit for --dependency, and the generation of each name.
@@ -63,25 +67,36 @@ func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Depend
 	if err != nil { // such as 0, with which scripts begin a chain
 		return "", 0, nil
 	}
-	found, err := findIDs(ctx, cluster, []jobID{id})
+	const withPool = true
+	found, err := findIDs(ctx, cluster, []jobID{id}, withPool)
 	if err != nil {
 		return "", 0, err
 	}
 	id = found.ids[0]
+	if id.number > found.lastNumber {
+		return "", 0, fmt.Errorf("%w: no job has had the number %d; check it with squeue", slurm.ErrNoJob, id.number)
+	}
+	if found.jobs[id.number].GetRedacted() {
+		return "", 0, fmt.Errorf("job %.80s belongs to another team, and a job can wait only for those of its own: "+
+			"submit it when that job has ended", d.Job)
+	}
 	job := found.jobOf(id)
 	index, isElement := id.element()
 	isForgotten := found.jobs[id.number] == nil && id.number <= found.lastNumber
 	isInDoubt := isElement && job.GetOnlyHistory() && !haveEndedAlike(job.Parts)
 	needsOutcome := d.Kind == slurm.AfterOK || d.Kind == slurm.AfterNotOK
-	if isForgotten && id.ranges == nil && needsOutcome {
-		isInDoubt, err = mayBeTaskAgainst(ctx, cluster, id.number, d.Kind)
+	if isForgotten && needsOutcome {
+		isInDoubt = true // it may be another team's job that still runs
+		if id.ranges == nil {
+			isInDoubt, err = isOutcomeInDoubt(ctx, cluster, id.number, d.Kind)
+		}
 	}
 	switch {
 	case err != nil:
 		return "", 0, err
 	case isInDoubt && needsOutcome:
 		return "", 0, fmt.Errorf("the outcome of %.80s is no longer kept, or you do not have permission to see it: "+
-			"specify its array, or omit it", d.Job)
+			"specify a job of your team or its array, or omit it", d.Job)
 	case job == nil:
 		return "", 0, nil
 	case id.ranges != nil && !isElement:
@@ -93,24 +108,27 @@ func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Depend
 	_, err = cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: job.Generation})
 	hasNoSuchIndex := lookup.IsNotFound(err) && job.EndedUnixMs == 0 // an ended array may just have left
 	if hasNoSuchIndex {
-		return "", 0, nil
+		return "", 0, fmt.Errorf("%w: array %d has no element %d", slurm.ErrNoJob, id.number, index)
 	}
 	return name, job.Generation, err
 }
 
-// mayBeTaskAgainst reports whether a forgotten number may be that of a task whose end does not
-// satisfy a kind of dependency. Arrays do not keep the numbers of their tasks, so any earlier one
-// may have had it.
-func mayBeTaskAgainst(ctx context.Context, cluster *client.Cluster, number uint64, kind string) (bool, error) {
+// isOutcomeInDoubt is false if a forgotten number may be that of a task, and the end of each such
+// task satisfies a kind of dependency. Arrays do not keep the numbers of their tasks, so any
+// earlier one may have had it.
+func isOutcomeInDoubt(ctx context.Context, cluster *client.Cluster, number uint64, kind string) (bool, error) {
 	listing, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{EndedWithinNs: int64(unlimited), Brief: true})
-	hasSuchTask := func(job *musterv1.JobSummary) bool {
+	isEarlierArray := func(job *musterv1.JobSummary) bool {
+		return job.Kind == musterv1.JobSummary_KIND_ARRAY && job.Generation < number
+	}
+	hasTaskAgainst := func(job *musterv1.JobSummary) bool {
 		against := job.Parts.GetFailed() + job.Parts.GetStopped()
 		if kind == slurm.AfterNotOK {
 			against = job.Parts.GetCompleted()
 		}
-		return job.Kind == musterv1.JobSummary_KIND_ARRAY && job.Generation < number && against > 0
+		return isEarlierArray(job) && against > 0
 	}
-	return slices.ContainsFunc(listing.GetJobs(), hasSuchTask), err
+	return !slices.ContainsFunc(listing.GetJobs(), isEarlierArray) || slices.ContainsFunc(listing.GetJobs(), hasTaskAgainst), err
 }
 
 // haveEndedAlike reports whether all tasks of an ended array have completed, or none has.

@@ -47,11 +47,14 @@ func (s *submission) checkWithoutImage() error {
 
 // completeMounts adds --container-mounts to an image with the mounts of #MUSTER lines, and makes
 // them all the default for steps. The flag --mount would split a path at its colons and commas.
+// It does the same for --container-writable.
 func (s *submission) completeMounts(image *musterv1.Image) {
 	if image == nil {
 		return
 	}
 	c := &s.batch.Container
+	c.Writable = c.Writable || image.Writable
+	image.Writable = c.Writable
 	targets := map[string]bool{}
 	for _, m := range image.Mounts {
 		targets[cmp.Or(m.Target, m.Source)] = true

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"cmp"
+	"fmt"
 	"io"
 	"path"
 	"slices"
@@ -47,6 +48,9 @@ func (s *submission) ownFlags(words []string) []string {
 	}
 	if s.limit != 0 {
 		own = append(own, "--time", s.limit.String())
+	}
+	if s.priority != 0 {
+		own = append(own, fmt.Sprint("--priority=", s.priority))
 	}
 	if s.given.Has("hold") && !s.given.Has("test-only") { // a test asks for the start after a release
 		own = append(own, "--hold")

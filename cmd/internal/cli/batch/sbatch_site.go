@@ -41,9 +41,7 @@ func (s *submission) applyDefaults(ctx context.Context, cluster *client.Cluster,
 	return nil
 }
 
-func (s *submission) takesWholeHosts() bool {
-	return s.given.Has("exclusive") && s.given.Value("exclusive") == ""
-}
+func (s *submission) takesWholeHosts() bool { return s.given.Has("exclusive") }
 
 // applyMail follows --mail-type and --mail-user if the cluster sends mail. A wrong word only gets
 // a warning, and the others still count, since scripts with such words run under Slurm.

@@ -38,6 +38,7 @@ type submission struct {
 	// dir is the working directory.
 	dir          string
 	limit        time.Duration
+	priority     int64
 	begin        time.Time // zero without --begin
 	warn         *musterv1.TimeWarning
 	array        *musterv1.Array
@@ -54,7 +55,7 @@ func translate(name string, script slurm.Script, given slurm.Settings, args []st
 	s = &submission{given: given, script: script, command: append([]string{strings.ToValidUTF8(name, "?")}, args...)}
 	s.batch = slurm.Batch{
 		Name: cmp.Or(given.Value("job-name"), filepath.Base(s.command[0])), QOS: cmp.Or(given.Value("qos"), slurm.DefaultQOS),
-		Partition: given.Value("partition"), Variables: map[string]string{},
+		Partition: given.Value("partition"), Variables: map[string]string{}, StepsWait: true,
 	}
 	firstLine, _, _ := strings.Cut(script.Text, "\n")
 	s.batch.LoginShell = regexp.MustCompile(`\s(--login|-\w*l)`).MatchString(firstLine)
@@ -64,7 +65,9 @@ func translate(name string, script slurm.Script, given slurm.Settings, args []st
 	}
 	s.notes = slices.Concat(script.Notes, s.size.HostNotes())
 	// readFiles follows readArray, since an array has another default for its output.
-	readers := []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readBegin, s.readOthers, s.readEnvironment}
+	readers := []func() error{
+		s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readBegin, s.readScheduling, s.readOthers, s.readEnvironment,
+	}
 	for _, read := range readers {
 		if err := read(); err != nil {
 			return nil, err
@@ -135,9 +138,9 @@ func (s *submission) readFiles() (err error) {
 		b.Input = ""
 	}
 	if s.array != nil {
-		b.Output = cmp.Or(b.Output, "slurm-%A_%a.out")
+		b.Output = cmp.Or(b.Output, slurm.DefaultArrayOutput)
 	}
-	b.Output = cmp.Or(b.Output, "slurm-%j.out")
+	b.Output = cmp.Or(b.Output, slurm.DefaultOutput)
 	b.Append, err = s.given.Appends()
 	if s.given.Has("open-mode") && err == nil {
 		b.Variables["SLURM_OPEN_MODE"] = strings.ToLower(s.given.Value("open-mode")[:1])
@@ -198,9 +201,6 @@ func (s *submission) readOthers() (err error) {
 	s.ignoredNote, _ = s.given.Check() // runSbatch reports the error
 	if strings.EqualFold(s.given.Value("kill-on-invalid-dep"), "no") {
 		s.notef("--kill-on-invalid-dep=no has no effect: a job always ends if its dependency fails")
-	}
-	if s.given.Value("exclusive") != "" {
-		s.notef("--exclusive with a value has no effect: omit the value to get whole hosts")
 	}
 	if s.script.Foreign != "" && !s.given.Has("ignore-pbs") {
 		s.notef("%s: lines for PBS and LSF have no effect; write them as #SBATCH lines", s.script.Foreign)

@@ -77,7 +77,7 @@ func splitUpdate(words []string) (idLists []string, values map[string]string, _ 
 			values["starttime"] = value
 		case "timelimit+", "timelimit-":
 			values["timelimit"] = key[len(key)-1:] + value // TimeLimit+=30 means TimeLimit=+30
-		case "nodename", "node", "state", "reason": // `muster drain` would interrupt jobs, unlike Slurm's
+		case "nodename", "node", "state", "reason": // `muster drain` would move jobs with --restart, unlike Slurm's
 			return nil, nil, errors.New("cannot update a node; for State=DRAIN use 'muster cordon HOST', " +
 				"and for State=RESUME 'muster uncordon HOST'")
 		default:

@@ -110,7 +110,7 @@ func runSqueue(k *call) error {
 
 // isRecent reports whether the job of an id lives, or has ended within minJobAge.
 func isRecent(ctx context.Context, cluster *client.Cluster, id jobID) (bool, error) {
-	found, err := findIDsInPool(ctx, cluster, []jobID{id}, true)
+	found, err := findIDs(ctx, cluster, []jobID{id}, true)
 	if err != nil {
 		return false, err
 	}

@@ -30,6 +30,8 @@ type jobRole struct {
 	parse.Place
 	name   string
 	values jobValues
+	// isSetForJob is specflags.Submit.IsSetForJob.
+	isSetForJob func(flag string) bool
 }
 
 // readJobFile reads a file, or standard input for "-".
@@ -113,7 +115,7 @@ func readRoles(all parse.Value) (roles []jobRole, err error) {
 		if err != nil {
 			return nil, err
 		}
-		roles = append(roles, jobRole{item.Place, item.Key, values})
+		roles = append(roles, jobRole{Place: item.Place, name: item.Key, values: values})
 	}
 	return roles, nil
 }

@@ -69,6 +69,9 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	spec := request.Spec
 	spec.Primary = singleItems("primary", top["primary"].texts)
 	roles := file.rolesWithDefaults(top)
+	for i := range roles {
+		roles[i].isSetForJob = cmd.Flags().Changed
+	}
 	typedMounts := singleItems("mount", commandLine["mount"].texts)
 	script, err := plan.addRoles(roles, file.dir, typedMounts, log)
 	if err != nil {
@@ -191,6 +194,7 @@ func (r jobRole) spec(
 	if dir != "" {
 		f.ResolvePaths(dir, values.isTyped, typedMounts)
 	}
+	f.IsSetForJob = r.isSetForJob
 	req, err := f.Request(cmd, values["command"].texts)
 	if err == nil {
 		err = f.Check(req)

@@ -82,6 +82,7 @@ func (values jobValues) over(defaults jobValues) jobValues {
 	merged := maps.Clone(defaults)
 	if values["image"].isRemoved {
 		delete(merged, "mount")
+		delete(merged, "writable")
 	}
 	for name, value := range values {
 		if !value.isRemoved {

@@ -43,18 +43,45 @@ can hold any job that you may cancel. The owner of a job cannot release somebody
 }
 
 func NewRelease(c *base.Globals) *cobra.Command {
-	return &cobra.Command{
+	var restored bool
+	cmd := &cobra.Command{
 		Use:   "release JOB…",
 		Short: "Let held jobs join the queue",
 		Long: `Release held jobs or tasks. They join the back of the queue, unless they still wait for a begin time or
-for other jobs. If you specify an array, all of its tasks are released.`,
-		Example: "  muster release long\n  muster release 43 sweep-42-7",
-		Args:    someJobs,
+for other jobs. If you specify an array, all of its tasks are released.
+
+A restore holds the jobs that may have run after the backup. Cancel those that should not run again,
+and release the others with --restored. That flag does not release any other hold.`,
+		Example: "  muster release long\n  muster release 43 sweep-42-7\n  muster release --restored",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if !restored {
+				return someJobs(cmd, args)
+			}
+			if len(args) > 0 {
+				return parse.Usagef("--restored releases all jobs that a restore has held: omit either the flag or the jobs")
+			}
+			return nil
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if restored {
+				return releaseRestored(c, cmd)
+			}
 			release := &musterv1.DeferRequest_Release_{Release: &musterv1.DeferRequest_Release{}}
 			return changeHolds(c, cmd, args, &musterv1.DeferRequest{Change: release})
 		},
 	}
+	flagdef.Bool(cmd, &restored, "restored", false, "release all jobs that a restore has held, as far as you may change them")
+	return cmd
+}
+
+func releaseRestored(c *base.Globals, cmd *cobra.Command) error {
+	all := &musterv1.DeferRequest_ReleaseRestored_{ReleaseRestored: &musterv1.DeferRequest_ReleaseRestored{}}
+	return base.Request(c, cmd, (*client.Cluster).Defer, &musterv1.DeferRequest{Change: all}, func(t *render.Buffer, a *musterv1.DeferResponse) {
+		t.Line("Released %s.", render.Plural(a.GetReleased(), "job"))
+		if n := a.GetUnconfirmed(); n > 0 {
+			t.Line("The hosts of %s have not reconnected since the restore, so more jobs may be held later.", render.Plural(n, "job"))
+		}
+	})
 }
 
 func someJobs(_ *cobra.Command, args []string) error {

@@ -26,7 +26,7 @@ type agentFlags struct {
 	advertise, portRange, logDir, logLevel string
 	logBytes                               int64
 	grace                                  time.Duration
-	oneGPUList                             bool // Only `muster host` has this flag.
+	oneGPUList                             bool
 	gpus                                   gpu.Options
 	images                                 imageFlags
 }

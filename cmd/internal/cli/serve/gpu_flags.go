@@ -14,6 +14,7 @@ import (
 const leastInterval = 10 * time.Millisecond
 
 func (f *agentFlags) registerGPUs(cmd *cobra.Command) {
+	f.oneGPUList = true // only `muster host` has a flag for it
 	flagdef.Path(cmd, &f.gpus.KernelLog, "kernel-log", "",
 		"file or FIFO to read the kernel log from, to detect GPU faults (default: /dev/kmsg)")
 	flagdef.Duration(cmd, &f.gpus.Poll, "gpu-poll", gpu.DefaultPoll, "interval for polling GPU utilization and health, or 0 to disable polling")
@@ -32,8 +33,8 @@ func (f *agentFlags) gpuOptions() (gpu.Options, error) {
 }
 
 func (f *hostFlags) registerHealth(cmd *cobra.Command) {
-	flagdef.Bool(cmd, &f.gpus.AvoidBusy, "avoid-busy-gpus", false,
-		"do not assign a GPU to a rank while a process outside Muster is using its memory")
+	flagdef.Bool(cmd, &f.gpus.AvoidBusy, "avoid-busy-gpus", true,
+		"do not assign a GPU to a rank while a process outside Muster is using its memory; --gpu-poll 0 turns this off too")
 	flagdef.Duration(cmd, &f.checkEvery, "check-every", 0,
 		"interval for running --check while the host is idle; after a failure, the host gets no ranks until the check passes (default: never)")
 }
@@ -44,8 +45,6 @@ func (f *hostFlags) checkHealth() error {
 		return parse.Usagef("--check-every %v: give at least %v, such as 10m", f.checkEvery, leastInterval)
 	case f.checkEvery != 0 && f.check == "":
 		return parse.Usagef("--check-every needs --check with the command to run")
-	case f.gpus.AvoidBusy && f.gpus.Poll == 0:
-		return parse.Usagef("--avoid-busy-gpus needs a --gpu-poll above 0")
 	}
 	return nil
 }

@@ -35,6 +35,7 @@ type hostFlags struct {
 	logBound      logBoundFlag
 	limits        confinementFlags
 	keep          time.Duration
+	keepIsGiven   bool
 	machine       string
 	login, user   string
 	labels        []string
@@ -71,7 +72,8 @@ specific worlds.
 Ranks keep running when their agent goes away. After a crash or an upgrade, start the agent again
 with the same --state-dir. It then takes over the running programs, even if the host's name has
 changed. An agent with a new --state-dir stops those programs before it starts new ones. On SIGHUP,
-the agent replaces itself with the binary on disk.
+the agent replaces itself with the binary on disk. On SIGQUIT, which 'systemctl restart' sends, it
+exits and leaves its ranks to the next agent.
 
 With --world, the agent exits when the specified worlds have ended. The exit code is 0 if they all
 completed or were stopped, and 1 if any of them failed.
@@ -94,6 +96,7 @@ immediately.`,
 			if f.loginNode {
 				return f.runLoginNode(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 			}
+			f.keepIsGiven = cmd.Flags().Changed("keep")
 			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},
 	}
@@ -102,14 +105,15 @@ immediately.`,
 		"invitation from 'muster access add', a file that contains it, or - for stdin; "+
 			"required only once, because the agent stores its token in --state-dir")
 	flagdef.Text(cmd, &f.user, "user", "",
-		"user that a root agent runs programs as, either a name or UID:GID,GID… (default: the agent's user)")
+		"user that a root agent runs programs as, either a name or UID:GID,GID…; name the agent's own user to share that account "+
+			"(default: the agent's user, but only for the jobs of administrators and of the agent's own identity)")
 	flagdef.Uint32(cmd, &f.slots, "slots", 0,
 		"maximum number of concurrent ranks (default: one per GPU, not counting ranks with --gpus 0; one per CPU on a host without GPUs; "+
 			"unlimited with --world)")
 	flagdef.ListOf(parse.ReadDevices)(cmd, &f.devices, "devices", "auto",
 		"devices to assign to ranks, such as 0-3 or 0,2, or none; "+
 			"auto uses the GPUs in CUDA_VISIBLE_DEVICES, or otherwise all NVIDIA or AMD GPUs")
-	flagdef.Bool(cmd, &f.oneGPUList, "one-gpu-list", false,
+	flagdef.Bool(cmd, &f.oneGPUList, "one-gpu-list", true,
 		"list a rank's AMD GPUs only in CUDA_VISIBLE_DEVICES, not in HIP_VISIBLE_DEVICES, so that the program can select a subset of them")
 	cmd.Flags().Var(&f.cpus, "cpus",
 		"number of CPUs available to worlds that request --cpus (default: all CPUs of the machine or container; "+
@@ -131,7 +135,8 @@ immediately.`,
 	f.images.register(cmd, "STATE-DIR")
 	f.images.registerMounts(cmd)
 	f.limits.register(cmd)
-	flagdef.Duration(cmd, &f.keep, "keep", 2*time.Minute, "time that ranks keep running without an agent before they are stopped")
+	flagdef.Duration(cmd, &f.keep, "keep", 2*time.Minute,
+		"time that ranks are kept without an agent before they are stopped; the default counts from the end of their job's wait for this host")
 	flagdef.Text(cmd, &f.machine, "machine", "", "unique name of this host (default: the machine's host name)")
 	flagdef.Labels(cmd, &f.labels, "label", nil, "label for this host, as key=value; may be repeated")
 	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take over this host's name even if another agent is still using it")
@@ -142,7 +147,7 @@ immediately.`,
 	flagdef.Bool(cmd, new(bool), inheritsFlag, false, "") // An upgrading agent probes for this flag.
 	_ = cmd.Flags().MarkHidden(inheritsFlag)
 	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
-		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
+		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue (never pause or stop them), or stop")
 	flagdef.Duration(cmd, &f.orphanTimeout, "orphan-timeout", 2*time.Minute,
 		"time to wait after the lease expires before --orphan stop takes effect")
 	f.register(cmd, "info", "time that ranks have to exit when the agent itself stops them, for example after SIGTERM; "+
@@ -207,6 +212,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if err != nil {
 		return err
 	}
+	exitOnRestart(running, service, cfg.Logger)
 	stopSupervising := service.Supervise(ctx, cfg.Logger, running.Status)
 	defer stopSupervising()
 	if cfg.User != nil && mayVouch(c) { // Without --user, programs could read the agent's credential.

@@ -110,10 +110,19 @@ func isRefused(ctx context.Context, c *base.Globals, cfg client.Config) bool {
 	return client.Denied(err) || client.Unrecognized(err)
 }
 
+// isOwnAccount reports whether a value of --user is the name or the number of this process's user.
+func isOwnAccount(name string) bool {
+	if u, err := user.Lookup(name); err == nil {
+		name = u.Uid
+	}
+	return name == strconv.Itoa(os.Getuid())
+}
+
 // isolatePrograms sets the Unix user of the programs. It fails if they could read the secret of a
 // cluster with remote servers. If ranks are already running, it only logs that error.
 func (f *hostFlags) isolatePrograms(c *base.Globals, cfg *agent.Config) (err error) {
-	if f.user != "" {
+	cfg.GuardsAccount = f.user == ""
+	if f.user != "" && !isOwnAccount(f.user) {
 		cfg.User, err = lookUpUser(f.user)
 		if err != nil {
 			return err

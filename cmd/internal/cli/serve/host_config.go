@@ -61,7 +61,8 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 		return cfg, err
 	}
 	cfg.LogBytes = f.logBytes
-	cfg.Keep = f.keep
+	cfg.Keep, cfg.KeepFollowsJob = f.keep, !f.keepIsGiven
+	cfg.NeverPauses = f.orphan == "continue"
 	cfg.AllowExec = !f.noExec
 	cfg.Check, cfg.CheckEvery = f.check, f.checkEvery
 	cfg.TakeOver = f.takeOver

@@ -88,6 +88,7 @@ func (f *hostFlags) runLoginNode(ctx context.Context, c *base.Globals, in io.Rea
 	}
 	defer muster.Close()
 	vouching := f.newLogins(muster, shared, logger)
+	exitOnRestart(noRanks{}, service, logger)
 	stopSupervising := service.Supervise(ctx, logger, func() string { return "login node; " + vouching.Status() })
 	defer stopSupervising()
 	go replaceOnHangup(ctx, hangups, noRanks{}, service, logger)

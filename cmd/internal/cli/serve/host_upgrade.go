@@ -19,6 +19,10 @@ import (
 // At SIGHUP, the agent executes the binary on disk in its own process, with the same arguments.
 // The ranks keep running, and the new agent takes them over. If CheckHandover or the exec fails,
 // the old agent goes on.
+//
+// A restart of the service needs a new process, since the flags and the unit may have changed.
+// systemd announces it with SIGQUIT. The agent then exits without stopping its ranks or leaving the
+// cluster, and the next agent takes over as after a crash.
 
 // replacedVariable is set if this agent has replaced an earlier one in its process. The earlier
 // agent left SIGHUP ignored, so that a second signal cannot end the process before catchHangups.
@@ -91,6 +95,31 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running predec
 		signal.Notify(hangups, syscall.SIGHUP)
 		log.Error("replacing this agent failed; it goes on", "error", err)
 	}
+}
+
+// exitOnRestart ends this process when systemd restarts the service. Outside a service, SIGQUIT
+// keeps its usual effect, which prints the goroutines and leaves the ranks alone, too.
+func exitOnRestart(running predecessor, service *daemon.Systemd, log hclog.Logger) {
+	if !service.IsService() {
+		return
+	}
+	restarts := make(chan os.Signal, 1)
+	signal.Notify(restarts, syscall.SIGQUIT)
+	go func() {
+		<-restarts
+		// Unlike a reload, a restart cannot be refused. The next agent would kill these ranks, or give
+		// their GPUs to others, so they get their grace now.
+		if err := running.CheckHandover(); err != nil {
+			log.Error("this agent cannot hand its ranks over, so the restart stops them", "error", err)
+			if self, err := os.FindProcess(os.Getpid()); err == nil {
+				_ = self.Signal(syscall.SIGTERM) // if that fails, systemd kills this process
+			}
+			return
+		}
+		log.Info("exiting for a restart; the next agent takes over the ranks")
+		running.Release()
+		os.Exit(0)
+	}()
 }
 
 // inheritsFlag has no effect, but marks a binary that can take over the commands of `muster exec`.

@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -127,7 +126,8 @@ to kill the ranks on this machine. SIGUSR1, SIGUSR2 and SIGHUP are forwarded to 
 	flags.Var(&f.start, "start-timeout",
 		"time limit for all machines to join, per attempt (default: 10m for head nodes, none for other machines)")
 	flags.Var(&f.eviction, "eviction",
-		"time that the job can be unhealthy, or its head nodes unreachable, before all ranks are stopped, or never (default 30s)")
+		"time that the job can be unhealthy, or its head nodes unreachable, before all ranks are stopped, or never "+
+			"(default: 30s; with --on-failure keep, a failed rank stops no other)")
 	flagdef.Directory(cmd, &f.logDir, "log-dir", "",
 		"directory to store each rank's output in, as RANK.log; logs of earlier runs are renamed to RANK.1.log and so on (default: not stored)")
 	flagdef.Bool(cmd, &f.tag, "tag", true, "prefix each output line with its rank")
@@ -178,12 +178,12 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 		World: f.world, Shape: &musterv1.Shape{Dims: []uint32{f.perNode * f.nodes.Min}}, ProcsPerHost: f.perNode,
 		ReservedOnly: true, Notify: f.notify,
 	}
-	if f.eviction.Ns == 0 {
-		f.eviction.Ns = int64(runEviction)
-	}
 	spec.Timeouts = &musterv1.Timeouts{StartNs: f.start.Ns, EvictionNs: f.eviction.Ns, ProcTimeoutNs: int64(f.grace)}
 	var err error
 	spec.OnFailure, err = parse.OnFailure(f.onFailure)
+	if f.eviction.Ns == 0 && spec.OnFailure != musterv1.FailurePolicy_FAILURE_POLICY_KEEP { // a timeout would stop kept ranks
+		spec.Timeouts.EvictionNs = int64(launch.DefaultEviction)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -207,9 +207,6 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	specflags.NoteOwnWorkers(cmd, spec) // It prints a hint if a job's only rank has several GPUs.
 	return spec, nil
 }
-
-// runEviction is how long the ranks of `muster run` wait for a machine that is silent.
-const runEviction = 30 * time.Second
 
 func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spec *musterv1.WorldSpec) (err error) {
 	daemon.SurviveBrokenPipes()

@@ -82,7 +82,9 @@ later, use 'muster cluster set'.`,
 		"address to listen on (default: this node's address in --peers, or the local address used to reach --join, or "+base.DefaultServer+")")
 	flagdef.Text(cmd, &f.advertise, "advertise", "",
 		"address at which other nodes reach this node (default: its address in --peers, or --listen)")
-	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "directory for the Raft log, votes and snapshots (default: NODE.muster)")
+	flagdef.Directory(cmd, &f.dataDir, "data-dir", "",
+		"directory for the Raft log, votes and snapshots "+
+			"(default: ./NODE.muster if it exists, otherwise NODE.muster in /var/lib/muster for root, or in ~/.local/state/muster)")
 	flagdef.Choice(cmd, (*string)(&f.logStore), "log-store", string(storage.Bolt),
 		"storage backend for the Raft log: boltdb, or wal, which is faster but newer; to switch, use 'muster server migrate-log'")
 	flagdef.Path(cmd, &f.tlsCert, "tls-cert", "",
@@ -104,8 +106,8 @@ later, use 'muster cluster set'.`,
 	flagdef.Size(cmd, &f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes,
 		"minimum growth of the log between snapshots, in bytes or with a unit, such as 64MiB")
 	flagdef.Bool(cmd, &f.awaitRestore, "await-restore", false, "in a new cluster, reject members and worlds until you run 'muster state restore'")
-	flagdef.Bool(cmd, &f.autoRepair, "auto-repair", false,
-		"move damaged files aside and fetch the state from the other servers, instead of exiting")
+	flagdef.Bool(cmd, &f.autoRepair, "auto-repair", true,
+		"move damaged files aside and fetch the state from the other servers; with --auto-repair=false, the server exits instead")
 	flagdef.Size(cmd, &f.minFree, "min-free", 0,
 		fmt.Sprintf("minimum free disk space, such as 1G; below it, the leader rejects new members and worlds "+
 			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
@@ -132,7 +134,13 @@ func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.
 	if f.logStore != storage.Bolt && f.logStore != storage.WAL {
 		return cfg, parse.Usagef("--log-store %q: give %s or %s", f.logStore, storage.Bolt, storage.WAL)
 	}
-	f.dataDir, err = filepath.Abs(cmp.Or(f.dataDir, f.node+".muster"))
+	if f.dataDir == "" {
+		f.dataDir, err = defaultDataDir(f.node)
+		if err != nil {
+			return cfg, err
+		}
+	}
+	f.dataDir, err = filepath.Abs(f.dataDir)
 	if err != nil {
 		return cfg, fmt.Errorf("--data-dir: %w", err)
 	}
@@ -169,11 +177,12 @@ func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.
 		SnapshotBytes:    f.snapshotBytes,
 		MinFree:          f.minFree,
 		AwaitRestore:     f.awaitRestore,
+		RefuseStrangers:  true,
 		Logger:           logger,
 		Own:              certificates,
 		OpenMetrics:      f.openMetrics,
 		NewSecret:        f.newSecret,
-		Saves:            f.saves.Schedule,
+		Saves:            f.saves.schedule(f.dataDir),
 		Mail:             relay,
 	}, nil
 }

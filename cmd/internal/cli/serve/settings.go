@@ -29,7 +29,7 @@ var settingUsage = map[string]string{
 	"brake-minimum":     "minimum number of unresponsive agents required to suspend lease expiry",
 	"request-window":    "time for which request IDs are kept to detect retries",
 	"request-table":     "number of request IDs that are kept to detect retries",
-	"retention":         "time for which ended worlds and lost hosts can still be viewed",
+	"retention":         "time for which ended worlds can still be viewed, and absent hosts without a cordon are remembered",
 	"ended-worlds":      "number of ended worlds that can still be viewed",
 	"history":           "time for which the history keeps a summary of each ended job, or 0 for no history",
 	"events":            "number of events that the cluster keeps",

@@ -4,7 +4,7 @@
 //
 // Both commands can be repeated. They edit only the settings that the caller names, and print each
 // change. Once a service has state, changing an existing value requires --force. They never restart
-// a running service, since that could cost a quorum or stop jobs.
+// a running service, since that could cost a quorum or end the shells of users.
 //
 // They change the files that administrators edit too: see env_file.go and yaml_file.go. A file of
 // their own would override those edits, such as the peers that a runbook sets in server.yaml. The

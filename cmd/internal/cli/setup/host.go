@@ -50,9 +50,9 @@ for a token, and then deletes /etc/muster/host.invitation. A host that has a val
 
 Any flags of 'muster host' that follow -- become HOST_FLAGS in /etc/muster/host.env.
 With -- --login-node, users can log in on this machine, but it runs no jobs.
-You can repeat the command. It does not restart a running agent, since that would stop its jobs.`,
+You can repeat the command. It does not restart a running agent.`,
 		Example: `  muster setup host
-  muster setup host pool.invitation -- --label partition=gpu --fence-gpus
+  muster setup host pool.invitation -- --label partition=gpu
   muster setup host -- --login-node
   muster setup host --dry-run -- --label partition=gpu --check 'nvidia-smi -L'`,
 	}, r.setUp)
@@ -210,7 +210,7 @@ func (r *hostRun) deleteInvitation() error {
 func (r *hostRun) suggestNext(wasRunning, hasNewFlags bool) {
 	switch {
 	case wasRunning && hasNewFlags:
-		r.suggest("Drain this host, since a restart stops its jobs. Then apply the changes: systemctl restart %s", r.unit)
+		r.suggest("Apply the changes, which keeps the jobs running: systemctl restart %s", r.unit)
 	case wasRunning && r.hasNewToken:
 		r.suggest("Make the agent use its new token: systemctl reload %s", r.unit)
 	case r.isLoginNode():

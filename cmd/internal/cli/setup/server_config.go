@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -49,6 +50,9 @@ func (r *serverRun) option(name string) string {
 
 func (r *serverRun) dataDir() string {
 	usual := cmp.Or(r.option("node"), "n1") + ".muster"
+	if _, err := os.Lstat(r.path(inService(usual))); err != nil { // as the server chooses its default
+		usual = filepath.Join(".local", "state", "muster", usual)
+	}
 	return inService(cmp.Or(r.option("data-dir"), usual))
 }
 

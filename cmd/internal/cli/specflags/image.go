@@ -20,10 +20,11 @@ import (
 	"muster/transport/input"
 )
 
-// imageFlags has --image and --mount. They only describe an image; PinImages finds its digest.
+// imageFlags describe an image. PinImages finds its digest.
 type imageFlags struct {
-	name   string
-	mounts []string
+	name     string
+	mounts   []string
+	writable bool
 	// fileDir is the directory of the job file, or empty. Relative sources of mounts start there,
 	// except for typedMounts, which come from the command line.
 	fileDir     string
@@ -38,6 +39,8 @@ func (f *imageFlags) register(cmd *cobra.Command) {
 	flagdef.Names(cmd, &f.mounts, "mount", nil,
 		"host path to mount in the container, as SOURCE[:TARGET][:ro]; may be repeated",
 		filesHelp.At(36))
+	flagdef.Bool(cmd, &f.writable, "writable", false,
+		"allow writes anywhere in the image; those files are lost when the job leaves the host")
 }
 
 func readImage(text string) (clean, warning string, err error) {
@@ -52,13 +55,15 @@ func (f *imageFlags) describe(cmd *cobra.Command) (*musterv1.Image, error) {
 	switch {
 	case !HasImage(cmd) && len(f.mounts) > 0:
 		return nil, parse.Usagef("--mount needs --image: without one, the program sees all files of its host")
+	case !HasImage(cmd) && f.writable:
+		return nil, parse.Usagef("--writable needs --image: omit it")
 	case !HasImage(cmd):
 		return nil, nil
 	case f.name == "":
 		return nil, parse.Usagef("--image is empty: specify a registry reference, or a path such as ./train.sif")
 	}
 	mounts, err := f.parsedMounts()
-	return &musterv1.Image{Name: f.name, Digest: unpinned, Mounts: mounts}, err
+	return &musterv1.Image{Name: f.name, Digest: unpinned, Mounts: mounts, Writable: f.writable}, err
 }
 
 func noteExportsBeatenByImage(cmd *cobra.Command, export []string, exec *musterv1.Exec) {

@@ -46,7 +46,8 @@ func (f *Restart) Register(cmd *cobra.Command) {
 	flagdef.List(cmd, &f.giveUpOn, "give-up-on", "", "exit codes that fail the job without a restart, such as 2,64",
 		failuresHelp.At(50), NotForShell.At(160), needsProgram, needsRestart)
 	flagdef.Duration(cmd, &f.replaceAfter, "replace-after", 0,
-		"time to wait for a lost host to return before the job fails or restarts without it (default: 0s with --restart, otherwise 30s)",
+		"time to wait for a lost host to return before the job fails or restarts without it "+
+			"(default: 5m; with --restart, only until another host has room)",
 		failuresHelp.At(110), needsProgram)
 	flagdef.Duration(cmd, &f.finishWithin, "finish-within", 0,
 		"time limit for the remaining ranks to complete after the first rank completes (default: no limit)",

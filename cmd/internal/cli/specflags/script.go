@@ -74,7 +74,8 @@ func (f *Submit) TakeScript(cmd *cobra.Command, args []string) ([]string, error)
 }
 
 // takeCommand checks a typed command. It returns the command that hosts will run, and its script.
-func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandScript, error) {
+func (f *Submit) takeCommand(cmd *cobra.Command, typed []string) ([]string, commandScript, error) {
+	log := cmd.ErrOrStderr()
 	if len(typed) == 0 { // the entry point of an image
 		if f.storeScript {
 			return nil, commandScript{}, parse.Usagef("--store-script needs a command: specify one, such as ./job.sh")
@@ -93,6 +94,9 @@ func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandSc
 			parse.Warn(log, fmt.Sprintf("--store-script stores %.200q, and not %.200q; "+
 				"use --upload to send a snapshot of both", script.word, other.word))
 		}
+	}
+	if err := f.refuseBatchScript(cmd, script); err != nil {
+		return nil, script, err
 	}
 	f.warnOfSlurm(log, command, script)
 	if f.storeScript && script.word == "" {

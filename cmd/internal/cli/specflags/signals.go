@@ -11,7 +11,8 @@ import (
 )
 
 const signalToUsage = "target of the stop signal and other signals: " +
-	"program, or group for the program's whole process group, as under torchrun (default: program; an update keeps the current setting)"
+	"program, or group for the program's whole process group, as under torchrun " +
+	"(default: the program, and the programs below a shell that catch the signal; an update keeps the current setting)"
 
 // signalTo is the value of --signal-to. It is 0 unless the flag was given.
 type signalTo musterv1.Exec_SignalTo

@@ -31,6 +31,8 @@ type Submit struct {
 	Wait, DryRun bool
 	// Script is the content that Request has read for --store-script, or nil.
 	Script []byte
+	// IsSetForJob reports whether the job of a role has a flag, such as --array; nil without a role.
+	IsSetForJob func(flag string) bool
 
 	file, array         string
 	after, afterAny     []string
@@ -123,10 +125,6 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	if err != nil {
 		return nil, err
 	}
-	given := cmd.Flags().Changed
-	if !given("procs") && !given("shape") {
-		_ = cmd.Flags().Set("procs", "1") // a valid value
-	}
 	here, err := workingDirectory()
 	if err != nil {
 		return nil, err
@@ -138,9 +136,13 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 		name = cmp.Or(name, PrivateName)
 	}
 	name = cmp.Or(name, DefaultName(command, f.world.program.image.name, fsm.MaxPrefixRunes))
-	command, script, err := f.takeCommand(cmd.ErrOrStderr(), command)
+	command, script, err := f.takeCommand(cmd, command)
 	if err != nil {
 		return nil, err
+	}
+	given := cmd.Flags().Changed
+	if !given("procs") && !given("shape") {
+		_ = cmd.Flags().Set("procs", "1") // a valid value
 	}
 	req, err := f.world.Request(cmd, name, command)
 	if err != nil {

@@ -105,9 +105,10 @@ func nextDrained(world *musterv1.WorldView, hosts []*musterv1.HostView) (next *m
 	return next
 }
 
+// isAnyDraining ignores a drain that waits for the shell.
 func isAnyDraining(hosts []*musterv1.HostView) bool {
 	for _, host := range hosts {
-		if host.GetScheduling().GetState() == musterv1.Scheduling_STATE_DRAINING {
+		if c := host.GetScheduling(); c.GetState() == musterv1.Scheduling_STATE_DRAINING && !c.Waits {
 			return true
 		}
 	}

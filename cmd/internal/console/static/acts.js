@@ -122,20 +122,38 @@ export const retry = ({ job, generation }, tasks) => confirm({
 });
 
 /** @param {Host} host @param {"cordon" | "uncordon" | "drain"} verb */
-export function schedule({ name = "", places = [] }, verb) {
-  const worlds = [...new Set(places.map(place => nameOf(place.world)))].join(", ");
+export function schedule(host, verb) {
+  const { name = "" } = host, moved = jobsOn(host, false), awaited = jobsOn(host, true);
   const [state, effect] = /** @type {const} */ ({
     uncordon: ["STATE_UNSPECIFIED", "The host accepts new work again."],
     cordon: ["STATE_CORDONED", "The host gets no new work. Its programs continue."],
-    drain: ["STATE_DRAINING", "The host gets no new work." + (worlds && ` These jobs stop, or restart elsewhere if they have a restart policy: ${worlds}.`)],
+    drain: ["STATE_DRAINING", "The host gets no new work." +
+      (moved && ` These jobs stop, and restart elsewhere if they have a restart policy: ${moved}.`) +
+      (awaited && ` The drain waits for these jobs to end: ${awaited}.`)],
   })[verb];
+  const interrupts = verb === "drain" && moved !== "";
   confirm({
     verb: capital(verb), target: name, effect, command: `muster ${verb} ${quote(name)}`,
-    type: verb === "drain" && worlds !== "" && name, // a drain ends whole worlds, of any size
-    harmful: verb === "drain",
+    type: interrupts && name, // a drain interrupts whole worlds, of any size
+    harmful: interrupts,
     send: meta => call("SystemService/ScheduleHost", { meta, host: name, state }),
   });
 }
+
+/** Names the jobs of a host that a drain waits for, or else the others. @param {Host} host @param {boolean} areAwaited */
+const jobsOn = ({ places = [] }, areAwaited) =>
+  [...new Set(places.filter(place => Boolean(place.delaysDrain) === areAwaited).map(place => nameOf(place.world)))].join(", ");
+
+/** @param {Host} host */
+export const finishDrain = host => confirm({
+  verb: "Stop",
+  target: `the jobs of ${host.name}`,
+  effect: `These jobs end, or start again from the beginning if they can be requeued: ${jobsOn(host, true)}.`,
+  command: `muster drain ${quote(host.name ?? "")} --yes`,
+  type: host.name,
+  harmful: true,
+  send: meta => call("SystemService/ScheduleHost", { meta, host: host.name, state: "STATE_DRAINING", stopAll: true }),
+});
 
 /** @param {string} host @param {string} gpu */
 export const returnGPU = (host, gpu) => confirm({

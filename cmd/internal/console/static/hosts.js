@@ -1,5 +1,5 @@
 // The pool of hosts, and one host.
-import { schedule, returnGPU } from "./acts.js";
+import { finishDrain, schedule, returnGPU } from "./acts.js";
 import { bar, button, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, state, table } from "./parts.js";
 import { h } from "./preact.js";
 import { hostFilter, hosts, me, nameOf, status } from "./source.js";
@@ -58,8 +58,8 @@ function row(host) {
 }
 
 function pool() {
-  const counts = status().data?.state?.pool, { open = 0, cordoned = 0, draining = 0, lost = 0, slots, usedSlots, waitingWorlds } = counts ?? {};
-  const search = option("q").trim(), onlyTrouble = Boolean(option("trouble")), total = open + cordoned + draining + lost;
+  const counts = status().data?.state?.pool, { open = 0, cordoned = 0, draining = 0, lost = 0, left = 0, slots, usedSlots, waitingWorlds } = counts ?? {};
+  const search = option("q").trim(), onlyTrouble = Boolean(option("trouble")), total = open + cordoned + draining + lost + left;
   const troubled = hosts("troubled hosts", { ...hostFilter(search), inTrouble: true });
   const q = onlyTrouble ? troubled : hosts("hosts", hostFilter(search));
   const first = troubled.data?.list.filter(isTroubled) ?? [], rest = onlyTrouble ? [] : q.data?.list ?? [];
@@ -68,7 +68,7 @@ function pool() {
     head(total ? `${count(open)} of ${plural(total, "host accepts", "hosts accept")} work.` : "Hosts",
       counts?.gpus && `${count(counts.usedGpus)} of ${plural(counts.gpus, "GPU")} in use. `,
       slots && `${count(usedSlots)} of ${plural(slots, "slot")} in use. `,
-      Object.entries({ lost, cordoned, draining }).map(([word, n]) => n > 0 && h("b", null, `${count(n)} ${word}. `)),
+      Object.entries({ lost, left, cordoned, draining }).map(([word, n]) => n > 0 && h("b", null, `${count(n)} ${word}. `)),
       waitingWorlds && h("a", { href: "#/queue" }, "Jobs are waiting for hosts.")),
     h("div", { class: "line" }, h("div", { class: "chips" }, chip("trouble", "", "All"), chip("trouble", "yes", "In trouble")), filter("Name or label=value")),
     !q.data ? pending(q)
@@ -104,7 +104,8 @@ function one(name) {
         ]),
         me().mayScheduleHosts && h("div", { class: "acts" },
           closed ? button("Uncordon…", () => schedule(host, "uncordon")) : button("Cordon…", () => schedule(host, "cordon")),
-          closed !== "STATE_DRAINING" && button("Drain…", () => schedule(host, "drain"))))),
+          closed !== "STATE_DRAINING" && button("Drain…", () => schedule(host, "drain")),
+          host.scheduling?.waits && host.places?.some(place => place.delaysDrain) && button("Stop its jobs…", () => finishDrain(host))))),
       h("div", { class: "stack" },
         gpus(host),
         card("Jobs", host.places?.map(({ firstRank = 0, ranks = 0, devices, owner, ...place }) => h("p", { class: "item" },

@@ -92,6 +92,7 @@ export const gpusOut = host => host.gpus?.filter(g => g.whyOut) ?? [];
 
 /** @param {Host} host */
 export function hostLook(host) {
+  if (host.health === "HEALTH_STOPPED") return look("hurt", "square", host.scheduling?.state ? "Left, cordoned" : "Left");
   if (host.health !== "HEALTH_ALIVE") return RANK.lost;
   if (host.drainInNs) return look("hurt", "clock", (host.scheduling?.backfill ? "Backfill, drains in " : "Drains in ") + duration(host.drainInNs));
   if (host.scheduling?.state === "STATE_CORDONED") return look("hurt", "square", "Cordoned");

@@ -40,13 +40,14 @@ type Agent struct {
 	machine   machine.Machine // that of Config.State
 	cleaner   *logs.Cleaner   // nil if the output goes to no logs.Store
 	contact   contactLog
+	lease     hostLease
 	leftovers leftovers
 	survivors survivors
 	uploads   *uploads.Store
 	images    *images.Store
 	scratch   *scratch.Store // nil unless it is a host of the pool
 	gpus      *gpu.Monitor   // nil without GPUs
-	fence     *gpuFence      // nil without Confinement.FenceGPUs
+	fence     *gpuFence      // nil if the host does not fence its GPUs
 	pmi       pmi.Host
 	ordered   atomic.Bool // the host has received at least one spawn order
 
@@ -60,6 +61,7 @@ type Agent struct {
 
 	groups   *cgroup.Tree // nil if runs get no control groups
 	noLimits string       // why groups is nil
+	noFence  string       // why a host with GPUs has no fence
 	cores    *cores.Pool  // nil unless ranks are pinned to CPUs
 	pinned   sync.Map     // the proc.CPUs of each run that this agent has pinned, by spawn order
 	usage    atomic.Pointer[musterv1.HostUsage]
@@ -93,6 +95,7 @@ func New(cfg Config) (*Agent, error) {
 			state:    cfg.State,
 			fallback: cfg.User,
 			ownOnly:  cfg.OwnUser,
+			guards:   cfg.GuardsAccount,
 			latest:   machine.Accounts{LookUp: machine.LocalAccount},
 		},
 		contact: contactLog{log: cfg.Logger},
@@ -116,6 +119,7 @@ func New(cfg Config) (*Agent, error) {
 		}
 	}
 	a.orders = orders
+	a.openLease()
 	a.beginGrace()
 	a.lastOfEarlierBoot = cfg.State.LastOfEarlierBoot(orders)
 	for _, order := range orders {
@@ -188,6 +192,10 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer a.gpus.Close()
 	defer a.cfg.State.AwaitRemovals()
 	releaseScratch := a.scratch.Hold() // protects the TMPDIRs of worlds against cleaners of /tmp
+	// An outage must pause nothing before the join, nor during the grace of the programs.
+	outagesCtx, stopOutages := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopOutages()
+	go a.followOutages(outagesCtx)
 	m, err := a.join(ctx, hurry)
 	if m == nil {
 		return err
@@ -253,6 +261,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 // startLoops starts the background work of a host that has joined. It stops when ctx ends.
 func (a *Agent) startLoops(ctx context.Context, m *client.Member) {
 	a.running.Go(func() { a.endLeftovers(ctx) })
+	a.running.Go(func() { a.followLeaseFacts(ctx) })
 	a.running.Go(func() { a.followAddress(ctx, m) })
 	a.running.Go(func() { a.followProgress(ctx) })
 	a.running.Go(func() { a.followUsage(ctx) })

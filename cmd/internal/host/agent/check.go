@@ -54,16 +54,31 @@ type checked struct {
 
 // needsCheck reports whether checkRank has anything to do for an order.
 func (a *Agent) needsCheck(order *musterv1.SpawnOrder) bool {
-	return a.cfg.Check != "" || order.GetUnixUser() != "" || a.users.fallsBackByName(order) || a.mayBeLateFor(order)
+	hasUser := order.GetUnixUser() != "" || a.users.fallsBackByName(order)
+	return a.cfg.Check != "" || hasUser || a.mayBeLateFor(order) || a.gpus.NeedsCheck(ownGPUs(order), order.GetGeneration())
 }
 
-// checkRank looks up the Unix user and the paths of a rank, and runs the host's --check, if any.
+// ownGPUs returns the devices of an order, unless its rank merely sees all GPUs of the host.
+func ownGPUs(order *musterv1.SpawnOrder) []string {
+	if !order.GetOnlyDevices() {
+		return nil
+	}
+	return order.GetDevices()
+}
+
+// checkRank looks up the Unix user, the paths and the GPUs of a rank, and runs the host's --check.
 func (a *Agent) checkRank(ctx context.Context, rank *client.Rank) error {
 	if err := a.checkUser(ctx, rank); err != nil {
 		return err
 	}
-	if err := a.checkLateParts(rank); err != nil || a.cfg.Check == "" {
+	if err := a.checkLateParts(rank); err != nil {
 		return err
+	}
+	if err := a.gpus.CheckIdle(ctx, ownGPUs(rank.Order), rank.Order.GetGeneration()); err != nil {
+		return a.blameHost(rank, err)
+	}
+	if a.cfg.Check == "" {
+		return nil
 	}
 	return a.checks.check(ctx, a.cfg.Check, rank, a.logOf)
 }

@@ -36,6 +36,8 @@ type Config struct {
 	// User is the account for programs whose world has no Unix user; nil = the agent's account.
 	// Running a program under another account needs a State with a directory.
 	User *machine.User
+	// GuardsAccount keeps the agent's account from the orders with SpawnOrder.FromStranger.
+	GuardsAccount bool
 	// OwnUser ignores the Unix user of a world. It is for a person who runs a program of their own.
 	OwnUser bool
 	// Offer is what the host offers, and the worlds that it is reserved for. Processors and
@@ -101,8 +103,12 @@ type Config struct {
 	LogBytes int64
 	// Confinement of the ranks.
 	Confinement Confinement
-	// Keep is how long programs run on without an agent.
-	Keep time.Duration
+	// Keep is how long programs run on without an agent. With KeepFollowsJob, it counts from when the
+	// cluster no longer waits for this host.
+	Keep           time.Duration
+	KeepFollowsJob bool
+	// NeverPauses lets programs run on without a lease, although the cluster may replace them.
+	NeverPauses bool
 	// OrphanTimeout is how long programs run on after the lease has ended, if no leader is reached.
 	// 0 = the setting of the cluster; negative = for ever.
 	OrphanTimeout time.Duration

@@ -21,6 +21,9 @@ const (
 	maxReasons = 8
 )
 
+// withoutLease says what the end of the lease means.
+const withoutLease = "running programs go on, and no others start; those that the cluster may replace are paused"
+
 // contactLog logs that the cluster refuses the agent or does not answer: at once, and then rarely.
 // A refusal ends no program, because it may be temporary. A cluster that awaits its restore, or a
 // wrong server at a known address, looks just like a cluster that will never know this host.
@@ -70,11 +73,11 @@ func (c *contactLog) update(leaseEnded bool, refused error) {
 	}
 	c.logged = time.Now()
 	if refused == nil {
-		c.log.Warn("the lease of this host has ended, and no leader answers; running programs go on, and no others start")
+		c.log.Warn("the lease of this host has ended, and no leader answers; " + withoutLease)
 		return
 	}
 	problem, remedy := explainRefusal(refused)
-	c.log.Error(problem+"; running programs go on, and no others start", "reason", reason, "remedy", remedy)
+	c.log.Error(problem+"; "+withoutLease, "reason", reason, "remedy", remedy)
 }
 
 // reasonOf returns the server's reason without what differs between attempts; empty for nil.
@@ -90,13 +93,15 @@ func reasonOf(refused error) string {
 
 // logInAgain is how an agent gets a new identity.
 const logInAgain = "run 'muster access add NAME --role host' and start the agent again with --login INVITATION; " +
-	"the cluster then ends the programs that it does not know"
+	"a new cluster also needs 'muster alarm release --new-cluster', and then ends the programs that it does not know"
 
 // explainRefusal returns what a refusal means for the host, and what its operator can do.
 func explainRefusal(refused error) (problem, remedy string) {
 	switch reason := client.RefusalOf(refused).GetReason(); {
 	case reason == musterv1.Reason_REASON_UNKNOWN_CALLER:
 		return "the cluster does not know this host", "if the cluster awaits a restore, wait for that; otherwise " + logInAgain
+	case client.RefusalOf(refused).GetDetail().GetCode() == musterv1.Detail_CODE_NEVER_KNOWN:
+		return "the cluster has never known this host, so its servers may have lost their data", "see 'muster status'; the agent keeps retrying"
 	case client.Unrecognized(refused):
 		return "the servers are not those of this host's cluster",
 			"check their addresses and their secret; if the cluster was replaced, " + logInAgain

@@ -27,8 +27,8 @@
 //
 // # After a crash of the agent
 //
-// Keepers let their programs run on for Config.Keep, but the cluster waits only for a lease. The
-// next agent continues from the state directory, as it does after an upgrade:
+// Keepers keep their programs for Config.Keep, and pause them before the cluster may replace them.
+// The next agent continues from the state directory, as it does after an upgrade:
 //
 //	step    purpose
 //	New     reads the stored orders, and adopts their keepers (agent.go)
@@ -79,6 +79,7 @@
 // The host:
 //
 //	features.go, address*.go   its offer to the cluster, its address, and its interface for Gloo
+//	pause*.go                  the lease of its keepers, which pause their programs at its end
 //	contact.go                 the log entries about a cluster that is silent or refuses it
 //	fitness.go                 sets the host aside while it cannot start ranks
 //	boot_grace.go              lets ranks wait for users and mounts that are late after a boot

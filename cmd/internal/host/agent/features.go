@@ -43,6 +43,9 @@ func (a *Agent) offer() *musterv1.HostSpec {
 		needsExec := func(f string) bool { return f == featureExec || f == featureSSH || f == featureSrun }
 		offer.Features = slices.DeleteFunc(offer.Features, needsExec)
 	}
+	if a.pausesRuns() {
+		offer.Features = append(offer.Features, featurePause)
+	}
 	if a.groups != nil { // runs get control groups
 		offer.Features = append(offer.Features, featureLimits)
 	}

@@ -80,14 +80,39 @@ type enclosure struct {
 	warned  bool     // a failure to change the list was logged
 }
 
-// openFence builds the fence. Call it after openGroups. An agent that cannot fence does not start,
-// unless it has programs to take over: a GPU may have vanished since the last agent started.
+// sharesGPUs reports whether this host offers GPUs to several worlds.
+func (a *Agent) sharesGPUs() bool { return a.cfg.isInPool() && len(a.cfg.Offer.GetDevices()) > 0 }
+
+func (a *Agent) wantsFence() bool {
+	return a.cfg.Confinement.RequiresFence || (a.cfg.Confinement.FenceGPUs && a.sharesGPUs())
+}
+
+// goWithoutFence notes for `muster hosts` why the GPUs of this host have no fence.
+func (a *Agent) goWithoutFence(why string) {
+	a.fence = nil
+	if a.groups == nil {
+		why = "a fence needs cgroups; see LIMITS"
+	}
+	if a.sharesGPUs() {
+		a.noFence = why
+		a.log.Info("the GPUs are not fenced, so a program can open those of other jobs", "reason", why)
+		a.usage.Store(&musterv1.HostUsage{NoLimits: a.noLimits, NoFence: why})
+	}
+}
+
+// openFence builds the fence. Call it after openGroups. An agent that lacks a required fence does
+// not start, unless it has programs to take over: a GPU may have vanished since the last start.
 func (a *Agent) openFence() error {
-	if !a.cfg.Confinement.FenceGPUs {
+	if !a.wantsFence() {
+		a.goWithoutFence("its agent has --fence-gpus=false")
 		return nil
 	}
 	a.fence = &gpuFence{nodes: map[string]string{}, uuid: a.gpus.UUID, log: a.log}
 	if err := a.buildFence(); err != nil {
+		if !a.cfg.Confinement.RequiresFence {
+			a.goWithoutFence(err.Error())
+			return nil
+		}
 		a.fence.broken = fmt.Errorf("cannot fence the GPUs (--fence-gpus): %w", err)
 		if len(a.adopted) == 0 {
 			a.closeGroups()
@@ -117,8 +142,7 @@ func (a *Agent) buildFence() (err error) {
 		node, ok := a.gpus.Node(device)
 		switch {
 		case !ok || !slices.Contains(all, node):
-			return fmt.Errorf("device %s has no known node in /dev; offer whole GPUs, and with several models set CUDA_DEVICE_ORDER=PCI_BUS_ID",
-				device)
+			return fmt.Errorf("device %s has no known node in /dev; offer whole GPUs", device)
 		case (deviceNumber(device) < 0) != (deviceNumber(devices[0]) < 0):
 			return errors.New("the devices mix numbers and UUIDs; give --devices only one kind")
 		case filepath.Dir(node) == "/dev/dri" && os.Getenv("ROCR_VISIBLE_DEVICES") != "":

@@ -25,6 +25,9 @@ type gpuWatch struct {
 func (a *Agent) watchGPUs(runs []*run) (changed bool) {
 	for _, one := range runs {
 		before := one.gpus.usage
+		if one.isPaused() { // update then treats the pause as a time in which it has not watched
+			one.gpus.updated, one.ownGPUs.updated = time.Time{}, time.Time{}
+		}
 		one.gpus.update(time.Now(), one.rank.Order.GetDevices(), a.gpus.Sample)
 		one.ownGPUs.update(time.Now(), ownDevices(one.rank.Order), a.gpus.Sample)
 		changed = changed || !proto.Equal(before, one.gpus.usage)

@@ -75,6 +75,8 @@ func (a *Agent) containerRequest(
 		Name:    name,
 		Step:    stepOf(name),
 		GPUs:    len(order.GetDevices()) > 0 || !order.GetOnlyDevices(),
+
+		ReadOnly: order.GetProtectsImages() && !image.GetWritable(),
 	}
 	if !order.GetReplica().GetIsTask() { // the tasks of an array do not wait for each other
 		r.Job = order.GetReplica().GetGeneration()

@@ -210,7 +210,7 @@ func (a *Agent) noteRejoin(p *musterv1.ProcRef) {
 }
 
 // isSurplus reports whether the world for which this host is reserved already has Config.Hosts
-// other hosts.
+// other hosts. A lost one does not count, since this host may replace it.
 func (a *Agent) isSurplus(ctx context.Context, m *client.Member) (bool, error) {
 	if !a.cfg.mayBeSurplus() {
 		return false, nil
@@ -218,7 +218,8 @@ func (a *Agent) isSurplus(ctx context.Context, m *client.Member) (bool, error) {
 	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{World: a.cfg.Offer.GetWorlds()[0].GetWorld()})
 	others := 0
 	for _, h := range answer.GetHosts() {
-		if len(h.GetPlaces()) > 0 && h.GetProc().GetRank() != m.Proc().GetRank() {
+		isOther := h.GetProc().GetRank() != m.Proc().GetRank()
+		if isOther && len(h.GetPlaces()) > 0 && h.GetHealth() == musterv1.Health_HEALTH_ALIVE {
 			others++
 		}
 	}

@@ -56,7 +56,7 @@ func (batchKind) setProgram(s *rankStart) error {
 	spec.Program = muster
 	spec.Env = append(rankenv.Delete(spec.Env, batchnode.ConfigVariable), cfg.Variable())
 	spec.StopSignal = syscall.SIGTERM
-	spec.SignalGroup = false
+	spec.SignalGroup, spec.SignalsPassShells = false, false
 	spec.MPI = nil
 	spec.Channel = true
 	batch, _ := batchOf(s.order.GetExec())

@@ -25,8 +25,9 @@ type Confinement struct {
 	// Processes is the default limit on the processes of a run.
 	Delegated bool
 	Processes uint32
-	// FenceGPUs lets each world open only its own GPUs.
-	FenceGPUs bool
+	// FenceGPUs lets each world open only its own GPUs, where that is possible. With RequiresFence,
+	// the agent starts no rank that it cannot fence.
+	FenceGPUs, RequiresFence bool
 	// PinCPUs gives each rank with a whole number of CPUs its own ones.
 	PinCPUs bool
 }
@@ -59,7 +60,7 @@ func (a *Agent) groupsConfig() cgroup.Config {
 	// The path counts too, since a copy of the state directory belongs to another agent.
 	id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key()))
 	cfg := cgroup.Config{
-		ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs, Pins: c.PinCPUs,
+		ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: a.wantsFence(), Pins: c.PinCPUs,
 	}
 	if a.cfg.isInPool() {
 		slots := a.cfg.Offer.GetSlots()

@@ -282,9 +282,9 @@ func (a *Agent) followProgress(ctx context.Context) {
 func (m *monitor) poll(runs []*run, now time.Time, logOf rankLogger, search func(*hang)) (active bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	paused := now.Sub(m.last)
-	if m.last.IsZero() || paused < longestPollPause {
-		paused = 0
+	elapsed := now.Sub(m.last)
+	if m.last.IsZero() {
+		elapsed = 0
 	}
 	m.last = now
 	for _, w := range m.worlds {
@@ -296,7 +296,11 @@ func (m *monitor) poll(runs []*run, now time.Time, logOf rankLogger, search func
 		}
 		w := m.worlds[one.of]
 		w.runs = append(w.runs, one)
-		progressed := one.follow(now, paused, logOf)
+		var excused time.Duration
+		if elapsed >= longestPollPause || one.isPaused() {
+			excused = elapsed
+		}
+		progressed := one.follow(now, excused, logOf)
 		if progressed && w.origin == one {
 			w.resume(now)
 		}

@@ -42,6 +42,7 @@ var startStages = []func(*rankStart) error{
 
 	// Its files on this host.
 	(*rankStart).syncOrder,
+	(*rankStart).keepLeasePage,
 	(*rankStart).shareDirectory,
 	(*rankStart).openOutput,
 	(*rankStart).findProgressFile,
@@ -62,6 +63,7 @@ var startStages = []func(*rankStart) error{
 	// Protections. They apply to the process that the keeper starts, and to all below it.
 	(*rankStart).claimResources,
 	(*rankStart).setDeadlines,
+	(*rankStart).setPause,
 	(*rankStart).setUlimits,
 
 	// From here on, a shutdown waits for this start. Earlier stages may hang on a dead mount.
@@ -200,6 +202,8 @@ func (s *rankStart) setCommand() error {
 	s.spec.Args = exec.Args
 	s.spec.StopSignal = cmp.Or(syscall.Signal(exec.GetStopSignal()), syscall.SIGTERM)
 	s.spec.SignalGroup = exec.GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP
+	s.spec.SignalsPassShells = exec.GetSignalTo() == musterv1.Exec_SIGNAL_TO_UNSPECIFIED
+	s.spec.ReservesMemory = s.order.GetResources().GetMemoryBytes() > 0
 	s.spec.Grace = time.Duration(s.order.GetProcTimeoutNs())
 	s.spec.Ranks = s.order.GetLocalWorldSize()
 	s.spec.MPI = pmi.Offer(s.order)
@@ -277,6 +281,9 @@ func (s *rankStart) setDeadlines() error {
 	now := s.agent.machine.Uptime() // read first, so that a delay makes the deadline earlier
 	s.spec.StartBy = now + s.rank.StartWithin()
 	s.spec.Keep = s.agent.cfg.Keep
+	if s.agent.cfg.KeepFollowsJob && s.order.GetPlaceKeptNs() > 0 {
+		s.spec.Keep += s.agent.lease.presentFacts().Length + time.Duration(s.order.GetPlaceKeptNs())
+	}
 	return nil
 }
 

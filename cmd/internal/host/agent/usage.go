@@ -54,7 +54,7 @@ func (a *Agent) followUsage(ctx context.Context) {
 }
 
 func (a *Agent) storeUsage(worlds []*musterv1.HostUsage_World) {
-	a.usage.Store(&musterv1.HostUsage{Worlds: worlds, NoLimits: a.noLimits, NoImages: a.noImages()})
+	a.usage.Store(&musterv1.HostUsage{Worlds: worlds, NoLimits: a.noLimits, NoFence: a.noFence, NoImages: a.noImages()})
 }
 
 // currentUsage returns the last sample and the progress of image pulls, for a heartbeat.

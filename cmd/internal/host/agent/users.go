@@ -20,6 +20,7 @@ type users struct {
 	state    *statedir.Dir
 	fallback *machine.User // Config.User
 	ownOnly  bool          // Config.OwnUser
+	guards   bool          // Config.GuardsAccount
 	accounts machine.Accounts
 	// latest caches the fallback user with its present groups. Unlike accounts, it allows system
 	// users.
@@ -68,6 +69,8 @@ func (all *users) ofOrder(order *musterv1.SpawnOrder) (*machine.User, error) {
 	switch {
 	case name == "" && order.GetUnprivileged() && all.runsAsRoot():
 		return nil, errors.New("its owner has no Unix user, and this agent would run it as root; start the agent with --user")
+	case name == "" && order.GetFromStranger() && all.guards:
+		return nil, noUserError{errors.New("the agent would run them under its own account; start it with --user")}
 	case all.fallsBackByName(order):
 		if u := all.latest.Known(all.fallback.Name); u != nil && u.Uid == all.fallback.Uid {
 			return u, nil

@@ -114,6 +114,10 @@ func (m *Monitor) fault(c *card, k kind, xid uint32, within time.Duration) {
 			other.Shifted = other.Shifted || other.Index > c.Index
 		}
 	}
+	if m.cfg.IsUnreserved && !c.AMD { // only NVIDIA's driver lists processes
+		m.withhold(withheldFault{card: c, kind: k, xid: xid, at: time.Now().Add(-within)})
+		return
+	}
 	m.report(c, k, xid, within)
 }
 

@@ -55,6 +55,8 @@ type card struct {
 	faults int       // counts its bad news
 	given  time.Time // when a rank last got this GPU
 
+	checkedFor uint64 // the generation of the last world that has found it idle
+
 	locality *musterv1.GPULocality // see locate
 }
 
@@ -129,14 +131,10 @@ func (m *Monitor) learn(found identity) {
 		m.state.Cards = append(m.state.Cards, &card{identity: found, Errors: Unknown, Due: present, Unseen: true})
 		m.changed.send()
 	}
-	if !m.knowsOrder() && slices.ContainsFunc(m.cfg.Devices, isNumber) {
-		m.warn("cannot map faults to the numbers of GPUs, since this machine has several models; start the agent with " +
-			orderVariable + "=" + busOrder)
-	}
 }
 
 // find returns the only card that matches, or nil. m.mu must be held, as for cardAt, cardNumbered,
-// cardOf, offered and knowsOrder.
+// cardOf and offered.
 func (m *Monitor) find(matches func(*card) bool) *card {
 	i := slices.IndexFunc(m.state.Cards, matches)
 	if i >= 0 && !slices.ContainsFunc(m.state.Cards[i+1:], matches) {
@@ -155,7 +153,7 @@ func (m *Monitor) cardNumbered(index int) *card {
 
 // cardOf returns the GPU that CUDA means by a device; nil if that is uncertain.
 func (m *Monitor) cardOf(device string) *card {
-	if index, err := strconv.Atoi(device); err == nil && m.knowsOrder() {
+	if index, err := strconv.Atoi(device); err == nil {
 		return m.cardNumbered(index)
 	}
 	return m.find(func(c *card) bool { return strings.HasPrefix(device, "GPU-") && strings.HasPrefix(c.UUID, device) })
@@ -168,20 +166,6 @@ func (m *Monitor) offered(yield func(string, *card) bool) {
 			return
 		}
 	}
-}
-
-// knowsOrder reports whether ranks number the GPUs as the inventory does. By default CUDA puts the
-// fastest model first.
-func (m *Monitor) knowsOrder() bool {
-	model := ""
-	for _, c := range m.state.Cards {
-		model = cmp.Or(model, c.Model)
-		isOtherModel := c.Model != "" && c.Model != model
-		if isOtherModel && !c.AMD {
-			return os.Getenv(orderVariable) == busOrder
-		}
-	}
-	return true
 }
 
 func isNumber(text string) bool {
@@ -203,7 +187,7 @@ func (m *Monitor) Node(device string) (path string, ok bool) {
 	_, err := os.Stat(filepath.Join(root, "proc/driver/nvidia/gpus"))
 	nodes := nvidiaNodes()
 	isPosition := isNumber(device) && number(device) < int64(len(nodes))
-	if err != nil && m.knowsOrder() && isPosition {
+	if err != nil && isPosition {
 		return nodes[number(device)], true
 	}
 	return "", false
@@ -303,8 +287,8 @@ func (m *Monitor) Give(env, devices []string) []string {
 		env[i] = list + strings.Join(uuids, ",")
 	}
 	setsOrder := func(v string) bool { return strings.HasPrefix(v, orderVariable+"=") }
-	if numbered && !slices.ContainsFunc(env, setsOrder) {
-		env = append(env, orderVariable+"="+busOrder)
+	if numbered { // by default CUDA puts the fastest model first
+		env = append(slices.DeleteFunc(env, setsOrder), orderVariable+"="+busOrder)
 	}
 	return env
 }

@@ -204,6 +204,7 @@ func (m *Monitor) CatchUp() {
 		}
 	}()
 	<-ctx.Done()
+	m.reportWithheld(anyCard)
 }
 
 // readLog makes one pass over the log.

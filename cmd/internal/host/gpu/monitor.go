@@ -32,6 +32,8 @@ type Options struct {
 	Poll time.Duration
 	// AvoidBusy takes a free GPU out while a process from outside holds its memory.
 	AvoidBusy bool
+	// IsUnreserved means that the job has asked for no GPUs, so strangers may use those that it sees.
+	IsUnreserved bool
 }
 
 // Config describes the host of a Monitor.
@@ -98,13 +100,18 @@ type Monitor struct {
 	pollSoon wakeup        // wakes followDriver for an early poll
 	warned   sync.Map      // the keys are messages
 
+	promptSMI smi           // runs the queries that cannot wait for a poll
+	prompting chan struct{} // has an element while promptSMI is in use
+	doubting  chan struct{} // has an element until the query for the withheld faults begins
+
 	mu          sync.Mutex
 	state       state
 	hasNews     bool      // the memories may lack the verdicts on some news
 	driverSeen  time.Time // when the driver last worked, or else when the Monitor began
 	awaitsPoll  bool      // see sendInventoryLocked
 	unknown     []record  // the latest records whose addresses no card has yet
-	logged      []string  // faults since loggedSince
+	withheld    []withheldFault
+	logged      []string // faults since loggedSince
 	loggedSince time.Time
 	busySince   time.Time     // when the current poll began; zero between polls
 	polled      chan struct{} // closed when the next poll to begin is applied
@@ -149,6 +156,8 @@ func Open(cfg Config) (*Monitor, error) {
 func newMonitor(cfg Config) *Monitor {
 	m := &Monitor{cfg: cfg, attached: make(chan struct{}), changed: make(wakeup, 1), pollSoon: make(wakeup, 1)}
 	m.polled = make(chan struct{})
+	m.prompting, m.promptSMI.timeout = make(chan struct{}, 1), promptTimeout
+	m.doubting = make(chan struct{}, 1)
 	m.hasNews = true
 	m.driverSeen = time.Now()
 	m.smi.timeout = 10 * min(max(cfg.Poll, time.Second), 6*time.Second) // ten polls, within 10 to 60 s
@@ -217,6 +226,7 @@ func (m *Monitor) encode() []byte {
 func (m *Monitor) Release() {
 	if m != nil {
 		_ = m.smi.kill()
+		_ = m.promptSMI.kill()
 	}
 }
 

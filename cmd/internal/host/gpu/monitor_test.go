@@ -383,18 +383,11 @@ func TestInventory_KeepsThePositionOfALostGPU(t *testing.T) {
 
 func TestInventory_SeveralModels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, log := newHost(t), &strings.Builder{}
-		h.cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: log})
+		h := newHost(t)
 		h.Set(1, "name", "Tesla T4")
-		h.reports("")
-		require.Equal(t, 1, strings.Count(log.String(), "CUDA_DEVICE_ORDER=PCI_BUS_ID"))
-		require.Empty(t, h.Give(nil, []string{"0"}))
+		h.reports("0 PRESENT, 1 PRESENT, 2 PRESENT")
+		require.Equal(t, []string{"CUDA_DEVICE_ORDER=PCI_BUS_ID"}, h.Give([]string{"CUDA_DEVICE_ORDER=FASTEST_FIRST"}, []string{"0"}))
 		require.Empty(t, h.WithLabel(nil))
-		h.cfg.Devices[2] = "GPU-00000002"
-		h.Xid(0, 79)
-		h.reports("GPU-00000002 PRESENT")
-		t.Setenv(orderVariable, busOrder)
-		h.reports("0 PRESENT, 1 PRESENT")
 	})
 }
 

@@ -11,7 +11,23 @@ import (
 	"time"
 )
 
+// A free GPU is busy if something outside Muster uses it. The first row that applies decides:
+//
+//	the GPU                                                      is busy
+//	drives a display, and half of its memory is free             no
+//	has a listed process that is not ours, and no MPS server     yes
+//	has other listed processes, or counts the page cache (GH200) no
+//	has more than a tenth of its memory in use                   yes
+//
+// The last row finds the processes of other containers, and those that the driver no longer lists.
+
 const (
+	displayShare, unlistedShare = 2, 10
+	mpsServer                   = "nvidia-cuda-mps-server"
+	// idleMiB is less than any context of CUDA takes.
+	idleMiB = 64
+	// promptTimeout bounds the queries for which a start or a report waits.
+	promptTimeout = 2 * time.Second
 	// maxAncestors bounds the search for the agent among the ancestors of a process.
 	maxAncestors = 32
 	// maxProcessName bounds the name of an outsider, in bytes.
@@ -23,18 +39,22 @@ type process struct {
 	uuid string
 	pid  int
 	name string
+
+	isOwn bool // it belongs to a rank, or to the agent
 }
 
-// findOutsiders sets card.Outsider for each free GPU that a process outside Muster uses, and clears
-// it for the other GPUs. If the query fails, it changes nothing.
-func (m *Monitor) findOutsiders(ctx context.Context, hasSMI bool) {
+// findOutsiders sets card.Outsider for each free GPU that something outside Muster uses, and clears
+// it for the other GPUs. If the query fails, it changes nothing. tool is nil without nvidia-smi.
+func (m *Monitor) findOutsiders(ctx context.Context, tool *smi) {
 	began := time.Now()
 	held := m.cfg.Held()
 	isFree := func(device string) bool { return !slices.Contains(held, device) }
-	var found []process
-	if hasSMI && slices.ContainsFunc(m.cfg.Devices, isFree) {
+	var processes []process
+	var memories map[string]memoryUse
+	if tool != nil && slices.ContainsFunc(m.cfg.Devices, isFree) {
 		var err error
-		found, err = m.queryOutsiders(ctx)
+		memories = tool.readMemory(ctx)
+		processes, err = m.queryProcesses(ctx, tool)
 		if err != nil {
 			return
 		}
@@ -44,9 +64,8 @@ func (m *Monitor) findOutsiders(ctx context.Context, hasSMI bool) {
 	defer m.mu.Unlock()
 	for device, c := range m.offered {
 		outsider := ""
-		i := slices.IndexFunc(found, func(p process) bool { return p.uuid == c.UUID })
-		if i >= 0 && isFree(device) && c.given.Before(began) {
-			outsider = fmt.Sprintf("%s (pid %d)", cmp.Or(found[i].name, "a process"), found[i].pid)
+		if isFree(device) && c.given.Before(began) {
+			outsider = outsiderOf(c, memories[c.UUID], processes)
 		}
 		if outsider != c.Outsider {
 			c.Outsider = outsider
@@ -55,21 +74,59 @@ func (m *Monitor) findOutsiders(ctx context.Context, hasSMI bool) {
 	}
 }
 
-// queryOutsiders returns the processes outside Muster that use a GPU. It gets their names in a
-// second query, since a name with a line break could fake a process on another GPU.
-func (m *Monitor) queryOutsiders(ctx context.Context) ([]process, error) {
+// outsiderOf describes what keeps a free GPU busy, by the table at the top of this file.
+func outsiderOf(c *card, memory memoryUse, processes []process) string {
+	processes = slices.DeleteFunc(slices.Clone(processes), func(p process) bool { return p.uuid != c.UUID })
+	if memory.hasDisplay && memory.usedMiB <= memory.totalMiB/displayShare {
+		return ""
+	}
+	for _, p := range processes {
+		if !p.isOwn && p.name != mpsServer {
+			return fmt.Sprintf("%s (pid %d)", cmp.Or(p.name, "a process"), p.pid)
+		}
+	}
+	countsPageCache := strings.HasPrefix(shortModel(c.Model), "GH") || strings.HasPrefix(shortModel(c.Model), "GB")
+	if len(processes) > 0 || countsPageCache || memory.totalMiB <= 0 || memory.usedMiB <= memory.totalMiB/unlistedShare {
+		return ""
+	}
+	return "an unlisted process"
+}
+
+// memoryUse is the state of a GPU's memory. The numbers may be Unknown.
+type memoryUse struct {
+	usedMiB, totalMiB int64
+	hasDisplay        bool
+}
+
+// readMemory returns the memory of the GPUs by their UUIDs. After an error it has fewer or none.
+func (s *smi) readMemory(ctx context.Context) map[string]memoryUse {
+	out, _ := s.run(ctx, "--query-gpu=uuid,memory.used,memory.total,display_active")
+	all := map[string]memoryUse{}
+	for line := range strings.Lines(out) {
+		if values := strings.Split(strings.TrimSpace(line), ", "); len(values) == 4 {
+			all[values[0]] = memoryUse{usedMiB: number(values[1]), totalMiB: number(values[2]), hasDisplay: values[3] == "Enabled"}
+		}
+	}
+	return all
+}
+
+// queryProcesses returns the processes that use a GPU. It gets the names of outsiders in a second
+// query, since a name with a line break could fake a process on another GPU.
+func (m *Monitor) queryProcesses(ctx context.Context, tool *smi) ([]process, error) {
 	const query = "--query-compute-apps=gpu_uuid,pid"
-	out, err := m.smi.run(ctx, query)
+	out, err := tool.run(ctx, query)
 	found := parseProcesses(out)
 	if len(found) == 0 {
 		return nil, err
 	}
 	own := m.cfg.Processes()
-	found = slices.DeleteFunc(found, func(p process) bool { return slices.Contains(own, p.pid) || isDescendant(p.pid) })
-	if len(found) == 0 {
-		return nil, err
+	for i, p := range found {
+		found[i].isOwn = slices.Contains(own, p.pid) || isDescendant(p.pid)
 	}
-	out, _ = m.smi.run(ctx, query+",process_name,used_gpu_memory")
+	if !slices.ContainsFunc(found, func(p process) bool { return !p.isOwn }) {
+		return found, err
+	}
+	out, _ = tool.run(ctx, query+",process_name,used_gpu_memory")
 	names := map[int]string{}
 	for _, p := range parseProcesses(out) {
 		names[p.pid] = p.name
@@ -78,6 +135,83 @@ func (m *Monitor) queryOutsiders(ctx context.Context) ([]process, error) {
 		found[i].name = names[found[i].pid]
 	}
 	return found, nil
+}
+
+// NeedsCheck reports whether CheckIdle has anything to do: a world is new on one of the devices.
+func (m *Monitor) NeedsCheck(devices []string, generation uint64) bool {
+	if m == nil || !m.cfg.AvoidBusy || m.cfg.Poll == 0 || m.cfg.isTransient() {
+		return false
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.ContainsFunc(devices, func(device string) bool {
+		c := m.cardOf(device)
+		return c != nil && !c.AMD && c.checkedFor != generation
+	})
+}
+
+// CheckIdle returns an error if an outsider has taken one of a world's devices since the last poll.
+// The cluster then knows that. A driver that is slow or fails lets the world start.
+func (m *Monitor) CheckIdle(ctx context.Context, devices []string, generation uint64) error {
+	if !m.NeedsCheck(devices, generation) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, promptTimeout)
+	defer cancel()
+	m.askPromptly(ctx, func(tool *smi) {
+		if m.NeedsCheck(devices, generation) && m.usesMemory(devices, tool.readMemory(ctx)) { // a peer may have checked
+			m.findOutsiders(ctx, tool)
+		}
+	})
+	err := m.noteCheck(devices, generation)
+	if err != nil && await(ctx, m.attached) {
+		m.sendInventory()
+		_ = m.cluster.FlushGPUs(ctx) // after an error, the next start is refused too
+		m.pollSoon.send()
+	}
+	return err
+}
+
+func (m *Monitor) usesMemory(devices []string, memories map[string]memoryUse) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.ContainsFunc(devices, func(device string) bool {
+		c := m.cardOf(device)
+		return c != nil && (memories[c.UUID].usedMiB > idleMiB || c.Outsider != "")
+	})
+}
+
+// noteCheck returns an error if a device is busy, and otherwise spares the world further checks.
+func (m *Monitor) noteCheck(devices []string, generation uint64) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for device, c := range m.offered {
+		if !slices.Contains(devices, device) || c.checkedFor == generation {
+			continue
+		}
+		if c.Outsider != "" {
+			return fmt.Errorf("GPU %s is in use by %s", device, c.Outsider)
+		}
+		c.checkedFor = generation
+	}
+	return nil
+}
+
+// askPromptly runs queries beside the polls, and returns when they or ctx have ended. An nvidia-smi
+// that outlives SIGKILL keeps later queries from starting.
+func (m *Monitor) askPromptly(ctx context.Context, ask func(*smi)) {
+	select {
+	case m.prompting <- struct{}{}:
+	case <-ctx.Done():
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		ask(&m.promptSMI)
+		<-m.prompting
+		close(done)
+	}()
+	await(ctx, done)
 }
 
 // isDescendant reports whether a process descends from the agent, such as the check of the host.

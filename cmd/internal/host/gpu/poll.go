@@ -13,7 +13,7 @@ const (
 	Unknown = -1
 	// DefaultPoll is the usual Options.Poll.
 	DefaultPoll = 30 * time.Second
-	// troublePoll is the longest time between two polls while the driver has trouble.
+	// troublePoll is the longest time between two polls while a GPU is busy or the driver fails.
 	troublePoll = 5 * time.Second
 	// leastPause is the shortest pause before a poll that was requested early.
 	leastPause = 100 * time.Millisecond
@@ -148,7 +148,11 @@ func (m *Monitor) poll(ctx context.Context, amd []string, installed answer) (_ a
 func (m *Monitor) conclude(ctx context.Context, usedSMI bool) {
 	m.sendInventory()
 	if !m.cfg.isTransient() {
-		m.findOutsiders(ctx, usedSMI)
+		var tool *smi
+		if usedSMI {
+			tool = &m.smi
+		}
+		m.findOutsiders(ctx, tool)
 		m.sendInventory()
 		m.returnSound(ctx)
 	}
@@ -158,7 +162,8 @@ func (m *Monitor) conclude(ctx context.Context, usedSMI bool) {
 func (m *Monitor) pause(ctx context.Context) bool {
 	m.mu.Lock()
 	m.busySince = time.Time{}
-	hasTrouble := m.state.Driver != driverWorks
+	isAvoided := func(c *card) bool { return m.cfg.AvoidBusy && c.Outsider != "" }
+	hasTrouble := m.state.Driver != driverWorks || slices.ContainsFunc(m.state.Cards, isAvoided)
 	m.mu.Unlock()
 	interval := m.cfg.Poll
 	if interval == 0 {

@@ -126,11 +126,17 @@ type Request struct {
 	Certificates []string
 	// GPUs adds the files of the driver.
 	GPUs bool
+	// ReadOnly is container.Plan.ReadOnly.
+	ReadOnly bool
 }
 
 // Key identifies the container. It leaves out the credentials, which a stored order lacks.
 func (r Request) Key() string {
-	return keyOf(r.CacheKey(), r.World, r.Created, r.Name, r.Needed, r.Usual, bindsOf(r.Image.GetMounts(), ""), r.GPUs)
+	key := keyOf(r.CacheKey(), r.World, r.Created, r.Name, r.Needed, r.Usual, bindsOf(r.Image.GetMounts(), ""), r.GPUs)
+	if r.Name != "" && r.ReadOnly { // only the steps of a world can differ in that
+		return keyOf(key, r.ReadOnly)
+	}
+	return key
 }
 
 // Record returns the record of a container for the request, without its Info.

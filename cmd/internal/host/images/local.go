@@ -216,8 +216,12 @@ func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err err
 		usual = append(usual, loginsocket.Dir)
 	}
 	binds, err := container.Binds(r.Needed, usual, named)
-	plan := container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks}
-	return plan, gpus.env, err
+	plan := container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks, ReadOnly: r.ReadOnly}
+	variables = gpus.env
+	if r.ReadOnly { // pip would fall back to ~/.local, whose packages override those of every image
+		variables = append(slices.Clip(variables), "PIP_USER=0")
+	}
+	return plan, variables, err
 }
 
 func bindsOf(mounts []*musterv1.Mount, remedy string) (binds []container.Bind) {

@@ -23,6 +23,15 @@ func (m *localMachine) Keepers() ReadyKeepers { return &m.keepers }
 func (*localMachine) ProbeKeeper() error      { return keeper.Probe() }
 func (*localMachine) MemoryIsShort() bool     { return keeper.MemoryIsShort() }
 
+func (*localMachine) OpenLease(earlier keeper.LeaseID) (*keeper.Lease, keeper.LeaseID, error) {
+	if earlier != (keeper.LeaseID{}) {
+		if lease, err := keeper.AttachLease(earlier); err == nil {
+			return lease, earlier, nil
+		}
+	}
+	return keeper.NewLease()
+}
+
 // MakeKeeperDir also creates an empty file for the agent, so that a start only has to fill it.
 func (*localMachine) MakeKeeperDir(dir, callersFile string) error {
 	return errors.Join(keeper.MakeDir(dir), os.WriteFile(filepath.Join(dir, callersFile), nil, 0o600))

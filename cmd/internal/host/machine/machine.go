@@ -40,6 +40,8 @@ type Launcher interface {
 	Adopt(dir, mark string) (Program, error)
 	Find(except []Program) []Stray
 	Keepers() ReadyKeepers
+	// OpenLease returns the page of an earlier agent if a keeper still has it, and else a new one.
+	OpenLease(earlier keeper.LeaseID) (*keeper.Lease, keeper.LeaseID, error)
 	// ProbeKeeper returns why no keeper can be started.
 	ProbeKeeper() error
 	MemoryIsShort() bool

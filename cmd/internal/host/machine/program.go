@@ -28,10 +28,12 @@ type Program interface {
 	Signal(syscall.Signal)
 	Warn(syscall.Signal)
 	Tell(notice []byte)
+	Resume()
 
 	Running() bool
 	Kept() bool
 	Hangs() string
+	PausedAt() time.Duration
 	Usage() keeper.Usage
 	Group() *keeper.Group
 	IsParentOf(pid int) bool

@@ -239,7 +239,7 @@ func followers(s *Sample, out emit) {
 
 func members(s *Sample) uint32 {
 	p := s.State.GetPool()
-	return s.State.GetProcs() + p.GetOpen() + p.GetCordoned() + p.GetDraining() + p.GetLost()
+	return s.State.GetProcs() + p.GetOpen() + p.GetCordoned() + p.GetDraining() + p.GetLost() + p.GetLeft()
 }
 
 func hosts(s *Sample, out emit) {
@@ -247,6 +247,7 @@ func hosts(s *Sample, out emit) {
 	out(float64(p.GetOpen()), "open")
 	out(float64(p.GetCordoned()), "cordoned")
 	out(float64(p.GetDraining()), "draining")
+	out(float64(p.GetLeft()), "left")
 	out(float64(p.GetLost()), "lost")
 }
 

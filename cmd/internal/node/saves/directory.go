@@ -93,10 +93,15 @@ func (d directory) removeAbandoned(pattern string) {
 }
 
 // prune keeps the file at the path written and the newest keep-1 other saves, and deletes the rest.
-func (d directory) prune(ctx context.Context, keep int, written string) error {
+// It does not keep the file at the path replaced, which may be empty.
+func (d directory) prune(ctx context.Context, keep int, written, replaced string) error {
 	files, err := d.list()
-	files = slices.DeleteFunc(files, func(f file) bool { return f.path == written })
-	for _, f := range files[min(keep-1, len(files)):] {
+	files = slices.DeleteFunc(files, func(f file) bool { return f.path == written || f.path == replaced })
+	surplus := files[min(keep-1, len(files)):]
+	if replaced != "" {
+		surplus = append(surplus, file{path: replaced})
+	}
+	for _, f := range surplus {
 		if failed := paced.Remove(ctx, f.path); !errors.Is(failed, fs.ErrNotExist) {
 			err = cmp.Or(err, failed)
 		}

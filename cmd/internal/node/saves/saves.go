@@ -28,6 +28,8 @@ type Schedule struct {
 	// Keep is the number of this cluster's files that stay in Dir, at least 1.
 	Keep int
 	Dir  string
+	// MaxBytes, unless it is 0, bounds the size of those files together. The newest two always stay.
+	MaxBytes int64
 }
 
 // Source is the node whose state is saved.
@@ -35,6 +37,8 @@ type Source interface {
 	// ShouldSave reports whether it is up to this node to save now.
 	ShouldSave() bool
 	ClusterID() string
+	// RevokedAt returns the state's number after the last revocation; 0 if none is known.
+	RevokedAt() uint64
 	Freeze() (*fsm.Frozen, error)
 }
 
@@ -114,31 +118,44 @@ func (s *Saver) lead(ctx context.Context) {
 	dir := directory{s.schedule.Dir, s.source.ClusterID()}
 	now := time.Now()
 	s.update(func() { s.busySince = now })
-	newest, due := now, now
+	newest := now
+	p := plan{due: now}
 	if files, _ := dir.list(); len(files) > 0 { // if listing fails, the next save reports it
+		p.covered = files[0].number
 		if age := now.Sub(files[0].time); age >= 0 { // else a clock is wrong
 			newest = now.Add(-age) // on the monotonic clock
-			due = newest.Add(s.schedule.Every)
+			p.due = newest.Add(s.schedule.Every)
 		}
 	}
 	s.update(func() { s.busySince, s.stats.Newest = time.Time{}, newest })
 	for ctx.Err() == nil && s.source.ShouldSave() {
-		if !time.Now().Before(due) {
-			due = s.save(ctx, dir)
+		if !time.Now().Before(p.due) || s.source.RevokedAt() > p.covered {
+			s.save(ctx, dir, &p)
 		}
 		_ = sleep(ctx, checkInterval)
 	}
 }
 
-// save makes one attempt, and returns the time of the next.
-func (s *Saver) save(ctx context.Context, dir directory) time.Time {
+// plan decides when a leader saves next: when that is due, or after a revocation. A new cluster
+// takes its identities from a backup, so an older file would make the revoked one valid again.
+type plan struct {
+	due time.Time
+	// covered is the state's number at the last attempt, or in the newest file.
+	covered uint64
+	// extra is the newest file, if that was written ahead of the schedule. The next such file
+	// replaces it, so that many revocations do not displace the older backups.
+	extra string
+}
+
+// save makes one attempt, and updates the plan.
+func (s *Saver) save(ctx context.Context, dir directory, p *plan) {
 	began := time.Now()
 	state, err := s.source.Freeze()
 	if err != nil {
-		return began // A restore is in progress, so retry at the next check.
+		return // A restore is in progress, so retry at the next check.
 	}
 	s.update(func() { s.busySince = began })
-	next := began.Add(s.schedule.Every)
+	p.covered = state.Number()
 	path, size, err := dir.write(ctx, state, began)
 	if err == nil {
 		s.log.Info("saved the state", "file", path, "bytes", size)
@@ -148,20 +165,38 @@ func (s *Saver) save(ctx context.Context, dir directory) time.Time {
 			s.stats.Duration = time.Since(began)
 			s.stats.Bytes = size
 		})
+		replaced := p.advance(began, s.schedule.Every, path)
 		if size > s.maxBytes { // Such a file must not displace those that can be restored.
 			err = fmt.Errorf("%s is too large to be restored, so older files are kept; delete worlds or jobs", path)
 		} else {
-			err = dir.prune(ctx, s.schedule.Keep, path)
+			err = dir.prune(ctx, s.schedule.filesToKeep(size), path, replaced)
 		}
 	} else {
-		next = time.Now().Add(min(s.schedule.Every, retryInterval))
+		p.due = time.Now().Add(min(s.schedule.Every, retryInterval))
 	}
 	s.update(func() { s.busySince, s.stats.Problem = time.Time{}, err })
 	if err != nil && ctx.Err() == nil {
 		s.log.Error("the scheduled save failed", "error", err)
 		s.update(func() { s.stats.Failures++ })
 	}
-	return next
+}
+
+// advance notes a file that was begun at some time. It returns the file that this one replaces.
+func (p *plan) advance(began time.Time, every time.Duration, path string) (replaced string) {
+	if began.Before(p.due) {
+		replaced, p.extra = p.extra, path
+		return replaced
+	}
+	p.due, p.extra = began.Add(every), ""
+	return ""
+}
+
+// filesToKeep returns how many files stay if each has some size.
+func (s Schedule) filesToKeep(size int64) int {
+	if s.MaxBytes == 0 {
+		return s.Keep
+	}
+	return int(min(int64(s.Keep), max(s.MaxBytes/max(size, 1), 2)))
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

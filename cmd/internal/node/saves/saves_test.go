@@ -20,11 +20,13 @@ import (
 
 type source struct {
 	*fsm.State
-	leads atomic.Bool
+	leads   atomic.Bool
+	revoked atomic.Uint64
 }
 
 func (s *source) ShouldSave() bool  { return s.leads.Load() }
 func (s *source) ClusterID() string { return "c1" }
+func (s *source) RevokedAt() uint64 { return s.revoked.Load() }
 
 // hourly runs a test in virtual time with the Saver of a follower.
 func hourly(t *testing.T, test func(t *testing.T, s *Saver, leads *atomic.Bool, dir string)) {
@@ -115,4 +117,31 @@ func TestSaver_UnrestorableFilesDisplaceNoOthers(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, files, 3)
 	})
+}
+
+func TestSaver_RevocationsDisplaceNoScheduledFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := fsmtest.NewMachine()
+		m.Start(nil)
+		node, dir := &source{State: m.State}, directory{t.TempDir(), "c1"}
+		s := New(Schedule{Every: time.Hour, Keep: 3, Dir: dir.path}, node, hclog.NewNullLogger())
+		p := plan{due: time.Now()}
+		for range 5 { // The first is due, and the others are ahead of the schedule.
+			s.save(t.Context(), dir, &p)
+			time.Sleep(time.Minute)
+		}
+		files, err := dir.list()
+		require.NoError(t, err)
+		require.Len(t, files, 2)
+		require.Equal(t, 4*time.Minute, files[0].time.Sub(files[1].time))
+		require.Equal(t, 55*time.Minute, time.Until(p.due))
+	})
+}
+
+func TestSchedule_BoundsTheBytes(t *testing.T) {
+	t.Parallel()
+	for size, want := range map[int64]int{1: 48, 100: 10, 5000: 2} {
+		require.Equal(t, want, Schedule{Keep: 48, MaxBytes: 1000}.filesToKeep(size))
+	}
 }

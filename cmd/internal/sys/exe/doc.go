@@ -12,7 +12,7 @@
 //	lookpath.go  the search in PATH
 //	env.go       the command that env(1) runs
 //	python.go    whether a program is Python
-//	mpi.go       the families of MPI, and the wrappers around an MPI program
+//	mpi.go       the families of MPI, and the wrappers around an MPI program; mpi_script.go has scripts
 //	loader.go    the MPI library among those that a program loads
 //	elf.go       the libraries that an ELF file names
 package exe

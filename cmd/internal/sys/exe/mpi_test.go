@@ -1,6 +1,8 @@
 package exe_test
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -20,5 +22,26 @@ func TestWrappedMPI(t *testing.T) {
 	} {
 		_, got := exe.WrappedMPI(userpath.FS{}, parse(line))
 		assert.Equal(t, want, got, line)
+	}
+}
+
+func TestScriptedMPI(t *testing.T) {
+	t.Parallel()
+	parse := exetest.Programs(t)
+	for script, want := range map[string]exe.MPIFamily{
+		"SEED=1 exec solver":                               exe.MPICH,
+		"# it's fast\ncd \"$(dirname \"$0\")\"; ./open":    exe.OpenMPI,
+		"D=bin\nif true; then nice \\\n \"$D/solver\"; fi": exe.MPICH,
+		"sh inner.sh":                        exe.MPICH,
+		"cp ./open copy # ./open":            exe.NoMPI,
+		"FILES='a ./open'":                   exe.NoMPI,
+		"mpiexec.hydra sh -c 'cd .; ./open'": exe.NoMPI,
+		"sh job.sh":                          exe.NoMPI,
+	} {
+		c := parse("sh -e job.sh")
+		assert.NoError(t, os.WriteFile(filepath.Join(c.WorkingDirectory, "job.sh"), []byte(script), 0o644))
+		assert.NoError(t, os.WriteFile(filepath.Join(c.WorkingDirectory, "inner.sh"), []byte("solver"), 0o644))
+		_, got := exe.ScriptedMPI(userpath.FS{}, c)
+		assert.Equal(t, want, got, script)
 	}
 }

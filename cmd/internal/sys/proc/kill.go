@@ -16,7 +16,10 @@ import (
 const KillTimeout = 10 * time.Second
 
 // Kill kills the process, unless another process has reused its id.
-func (e Entry) Kill() error {
+func (e Entry) Kill() error { return e.Signal(os.Kill) }
+
+// Signal is Kill with another signal.
+func (e Entry) Signal(s os.Signal) error {
 	p, err := os.FindProcess(e.PID) // holds a pidfd where the kernel has them
 	if err != nil {
 		return err
@@ -25,7 +28,7 @@ func (e Entry) Kill() error {
 	if current, ok := ReadEntry(strconv.Itoa(e.PID)); !ok || current.Born != e.Born {
 		return os.ErrProcessDone
 	}
-	return p.Kill()
+	return p.Signal(s)
 }
 
 // KillEach calls kill for some processes, and describes them. The text must keep its form, since
@@ -63,6 +66,12 @@ func IsKilled(pid int) bool { return IsPending(pid, unix.SIGKILL) }
 func IsPending(pid int, s unix.Signal) bool {
 	pending, _ := strconv.ParseUint(StatusOf(pid).Field("ShdPnd"), 16, 64)
 	return pending&(1<<(s-1)) != 0
+}
+
+// Catches reports whether a process has a handler for a signal.
+func Catches(pid int, s unix.Signal) bool {
+	caught, _ := strconv.ParseUint(StatusOf(pid).Field("SigCgt"), 16, 64)
+	return caught&(1<<(s-1)) != 0
 }
 
 // Survivors returns the processes among pids that were killed or are exiting, but have not ended.

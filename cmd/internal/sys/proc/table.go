@@ -16,6 +16,7 @@ type Entry struct {
 	PID, Parent, Session int
 	Born                 uint64 // the inode of its directory, which a later process with the same id does not have
 	Exiting              bool   // its main thread is ending, or has ended
+	Stopped              bool   // by a signal
 	Zombie               bool   // all its threads have ended
 }
 
@@ -78,6 +79,7 @@ func ReadEntry(name string) (e Entry, ok bool) {
 	ended := state[0] == 'Z' || state[0] == 'X'
 	return Entry{
 		PID: pid, Parent: parent, Session: session, Born: dir.Ino, Zombie: ended && threads <= 1,
+		Stopped: state[0] == 'T',
 		Exiting: ended || status.Field("VmSize") == "", // a thread gives up its memory before its files
 	}, true
 }

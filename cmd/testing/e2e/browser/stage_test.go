@@ -135,7 +135,7 @@ func (s *stage) muster(line string, args ...string) string {
 func (s *stage) host(name string, slots int, flags ...string) {
 	dir := fmt.Sprintf("host-%x", name)
 	agent, err := s.Group.Start(dir, exec.Command(s.Muster, append([]string{
-		"host", "--machine", name, "--slots", fmt.Sprint(slots), "--state-dir", dir, "--keep", "0",
+		"host", "--machine", name, "--slots", fmt.Sprint(slots), "--state-dir", dir, "--keep", "0", "--user", fmt.Sprint(os.Getuid()),
 	}, flags...)...))
 	require.NoError(s.t, err)
 	s.agents = append(s.agents, agent)

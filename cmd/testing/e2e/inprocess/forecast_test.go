@@ -93,9 +93,15 @@ func TestForecast_CoversEachKindOfJob(t *testing.T) {
 
 		StopWorld(t, cl, "plain")
 		require.Equal(t, map[string]int{"roles": 1, "sweep": 2, "after": 5}, lateStarts(t, cl), "a read sees the write before it")
+		submit(t, cl, "later", 1, limited(time.Hour))
+		require.Contains(t, lateStarts(t, cl), "later")
 		_, err = cl.Cluster().RestoreState(Soon(t), &saved, false)
 		require.NoError(t, err)
-		c.Eventually("the forecasts of the restored state", func() bool { return lateStarts(t, cl)["after"] == 6 })
+		c.Eventually("the forecasts of the restored state", func() bool {
+			starts := lateStarts(t, cl)
+			_, hasLater := starts["later"]
+			return !hasLater && starts["after"] == 5 // plain stays stopped
+		})
 	})
 }
 

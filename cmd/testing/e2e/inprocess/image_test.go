@@ -100,7 +100,7 @@ func TestImage_PullEndsWithItsPlace(t *testing.T) {
 			CreateGang(t, cl, "urgent", 16, 8, func(q *musterv1.UpsertWorldRequest) { q.Spec.Priority = 1 })
 		},
 		"drain": func(t *testing.T, cl *client.Client, _ *pullingHost) {
-			drain := &musterv1.ScheduleHostRequest{Host: "b", State: musterv1.Scheduling_STATE_DRAINING}
+			drain := &musterv1.ScheduleHostRequest{Host: "b", State: musterv1.Scheduling_STATE_DRAINING, StopAll: true}
 			_, err := cl.Cluster().ScheduleHost(Soon(t), drain)
 			require.NoError(t, err)
 		},

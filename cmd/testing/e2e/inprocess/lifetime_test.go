@@ -83,7 +83,7 @@ func TestLifetime_AlarmKeepsTheTeam(t *testing.T) {
 func TestLifetime_OfHosts(t *testing.T) {
 	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		a := NewAgent().JoinAs(t, c, "a", c.Take(c.Invite(forHosts(20*time.Second))))
-		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
+		c.LiveGang(t, c.Client(), "w", 1, 1, func(q *musterv1.UpsertWorldRequest) { q.Spec.ReplaceAfterNs = new(int64(30 * time.Second)) })
 		_, _, alarms := c.Leader().Node.Status()
 		require.Len(t, alarms, 1)
 		require.Equal(t, "expiry", alarms[0].Kind)

@@ -67,7 +67,7 @@ func TestPlace_LeaderFailsBeforeTheCommit(t *testing.T) {
 }
 
 // TestPlace_RestoreOfAnUndecidedWorld: the file is from between a plan and its commit. The world
-// gets hosts again, and its earlier programs give up their GPUs.
+// gets hosts again once it is released, and its earlier programs give up their GPUs.
 func TestPlace_RestoreOfAnUndecidedWorld(t *testing.T) {
 	log := &tap{}
 	Bubble(t, log.configure, func(t *testing.T, c *Cluster) {
@@ -84,6 +84,11 @@ func TestPlace_RestoreOfAnUndecidedWorld(t *testing.T) {
 		c.AwaitStatus("w", Live)
 
 		require.NoError(t, restore(Soon(t), cl, <-files))
+		require.Equal(t, Pending, c.Status("w"))
+		all := &musterv1.DeferRequest_ReleaseRestored_{ReleaseRestored: &musterv1.DeferRequest_ReleaseRestored{}}
+		released, err := cl.Cluster().Defer(Soon(t), &musterv1.DeferRequest{Change: all})
+		require.NoError(t, err)
+		require.EqualValues(t, 1, released.Released)
 		c.AwaitStatus("w", Live)
 		spawned, stopped := h.Counts()
 		require.Len(t, spawned, 4)

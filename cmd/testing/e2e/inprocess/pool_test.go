@@ -20,7 +20,9 @@ import (
 // schedule cordons, drains or opens a host.
 func schedule(t *testing.T, cl *client.Client, host string, state musterv1.Scheduling_State) *musterv1.ScheduleHostResponse {
 	t.Helper()
-	r, err := cl.Cluster().ScheduleHost(Soon(t), &musterv1.ScheduleHostRequest{Host: host, State: state, Reason: "new disk"})
+	r, err := cl.Cluster().ScheduleHost(Soon(t), &musterv1.ScheduleHostRequest{
+		Host: host, State: state, Reason: "new disk", StopAll: state == musterv1.Scheduling_STATE_DRAINING,
+	})
 	require.NoError(t, err)
 	return r
 }

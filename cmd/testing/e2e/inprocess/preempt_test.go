@@ -78,13 +78,14 @@ func TestPreempt_Restore(t *testing.T) {
 		cl, h := c.Client(), startVictim(t, c)
 		before := saved(t, c)
 		preempt(t, c)
-		during := saved(t, c)
 		c.Eventually("the notice", func() bool { return h.Preempted("victim") })
 
 		require.NoError(t, restore(Soon(t), cl, before))
 		require.Empty(t, queueOf(t, cl).Worlds)
 		c.Eventually("its withdrawal", func() bool { return !h.Preempted("victim") })
-		require.NoError(t, restore(Soon(t), cl, during))
+
+		preempt(t, c)
+		require.NoError(t, restore(Soon(t), cl, saved(t, c)))
 		requireRoomIsKept(t, c, h)
 		c.RequireConverged()
 	})

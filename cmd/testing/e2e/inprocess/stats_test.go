@@ -92,7 +92,7 @@ func TestStats_OfEarlierHosts(t *testing.T) {
 		a.write(t, a.Run(0), "first\n")
 		b := joinCharter(t, c, "b", 1)
 		require.NoError(t, call(t, c.Conn(c.Leader()),
-			&musterv1.ScheduleHostRequest{Host: "a", State: musterv1.Scheduling_STATE_DRAINING}))
+			&musterv1.ScheduleHostRequest{Host: "a", State: musterv1.Scheduling_STATE_DRAINING, StopAll: true}))
 		c.Eventually("attempt 2", func() bool { return b.Run(0) != nil })
 		b.announce(t)
 		time.Sleep(2 * time.Second)

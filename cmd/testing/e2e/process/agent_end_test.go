@@ -51,13 +51,13 @@ func TestHost_ReturnsAfterItsWorldHasEnded(t *testing.T) {
 	pooled, _ := startHost(t, c, "machine-a")
 	reserved, _ := startHost(t, c, "machine-b", "--world", "w")
 	c.joined(pooled, reserved)
-	dir := c.create(t, "w", 4, `trap '' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--eviction", "1s", "--grace", "1s")
+	dir := c.create(t, "w", 4, `trap '' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--replace-after", "1s", "--grace", "1s")
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 4)
 	for _, agent := range []*Program{pooled, reserved} {
 		agent.Signal(syscall.SIGSTOP)
 	}
-	require.Contains(t, c.wait(t, 1, "w", "completed"), "evicted")
+	require.Contains(t, c.wait(t, 1, "w", "completed"), "was lost")
 	for _, agent := range []*Program{pooled, reserved} {
 		agent.Signal(syscall.SIGCONT)
 	}

@@ -97,6 +97,8 @@ func TestHost_AgentIsKilledBeforeItReportsAStart(t *testing.T) {
 	agent, _ := startHost(t, c, "machine-a", "--check", check)
 	dir := c.create(t, "w", 1, `
 trap 'sleep 0.5; echo "end $MUSTER_INCARNATION" >> $DIR/log; exit 0' TERM
+! kill -0 "$(cat $DIR/pid)" || echo beside >> $DIR/log
+echo $$ > $DIR/pid
 echo "begin $MUSTER_INCARNATION" >> $DIR/log
 while :; do sleep 0.1; done`, "--grace", "20s")
 	began := func() []string {
@@ -116,10 +118,10 @@ while :; do sleep 0.1; done`, "--grace", "20s")
 	c.lost("machine-a")
 	agent.Again()
 	c.wait(t, 0, "w", "live")
-	c.Eventually("the rank to begin again", func() bool { return len(began()) >= 6 })
+	c.Eventually("the rank to begin again", func() bool { return len(began()) >= 4 })
 	log := began()
-	require.Equal(t, []string{"begin", log[1], "end", log[1], "begin", log[5]}, log)
-	require.NotEqual(t, log[1], log[5])
+	require.Equal(t, []string{"begin", log[1], "begin", log[3]}, log, "a paused run gets no signal, and its successor finds it gone")
+	require.NotEqual(t, log[1], log[3])
 	require.Zero(t, agent.Stop())
 }
 
@@ -142,6 +144,8 @@ echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--grace", "20s")
 	for _, s := range c.Servers {
 		s.Start()
 	}
+	c.awaitAlarm("another cluster")
+	c.must("alarm", "release", "--new-cluster")
 	requireGone(t, c, all)
 	saved, err := filepath.Glob(filepath.Join(dir, "*.saved"))
 	require.NoError(t, err)

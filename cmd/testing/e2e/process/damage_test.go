@@ -37,7 +37,7 @@ func tearMetaPage(t *testing.T, s *Server) {
 func TestAutoRepair_OnceADay(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
-	c := New(t, "--auto-repair")
+	c := New(t)
 	n2, n3 := c.Servers[1], c.Servers[2]
 	c.succeeds("world", "create", "precious", "--procs", "2")
 	c.RequireConverged()

@@ -87,5 +87,5 @@ func TestDrain_SaysRequeuingForARoleThatRestartsItsJob(t *testing.T) {
 		c.must("submit", "-f", file)
 	}
 	c.shows(`^(RUNNING\n){2}$`, "squeue", "-h", "-o", "%T")
-	require.Equal(t, "Host a is draining. Stopping: once-w-0. Requeuing: again-w-0.", c.must("drain", "a", "--no-wait"))
+	require.Equal(t, "Host a is draining. Stopping: once-w-0. Requeuing: again-w-0.", c.must("drain", "a", "--no-wait", "--yes"))
 }

@@ -89,7 +89,7 @@ func TestDrill_TakesOnlyFreeGPUsAndKeepsNoSecret(t *testing.T) {
 	p.shows("planted-outsider", "hosts")
 
 	secrets := " --env LICENCE=planted-in-a-flag --env NCCL_PROXY=http://ann:planted-in-a-url@localhost"
-	u := p.drill(t, withoutTorch+"--only gpus"+secrets+drillFault(t, "leak"), 0, "Using 3 of 7 GPUs", "ok +gpus +a: 3 of 3 [^;\n]*$",
+	u := p.drill(t, withoutTorch+"--only gpus"+secrets+drillFault(t, "leak"), 0, "Using 4 of 7 GPUs", "ok +gpus +a: 3 of 3 [^;]*; b: 1 of 1 ",
 		`Topology of a:\n(  .*\n)+  nvidia-smi topo -m:\n  GPU0 +PIX\n1 passed`)
 	all := u.sh("tar -xOf drill.tgz")
 	require.NotContains(t, all, "planted-")
@@ -97,6 +97,7 @@ func TestDrill_TakesOnlyFreeGPUsAndKeepsNoSecret(t *testing.T) {
 	require.NotRegexp(t, `'CUDA_VISIBLE_DEVICES': '[^']*[02]`, all)
 	require.Contains(t, u.read("versions.json"), `"version": "v`)
 
+	p.must("cordon", "b", "--gpu", "1")
 	p.drill(t, withoutTorch+"--hosts b", 1, "0 passed, 0 failed, 7 skipped")
 	require.Contains(t, p.must("explain", "planted-job"), "Live since")
 	require.NotContains(t, p.history("planted-job"), "preempted")

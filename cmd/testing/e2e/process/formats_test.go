@@ -190,7 +190,6 @@ func TestFormats_OfAllReleases(t *testing.T) {
 			archivedPoolWork(t, c, pools)
 			for _, w := range archivedWork(t, c, teams) {
 				w.administer("team delete TEAM")
-				w.run("job stop TEAM-after")
 			}
 			run("world", "delete", "snapshot-ended")
 			run("state", "restore", saved, "--yes")

@@ -187,7 +187,7 @@ func TestGrace_ZeroIsNotTheDefault(t *testing.T) {
 	c := OneServer(t, "--lease", "10s", "--proc-timeout", "10m")
 	agent, _ := startHost(t, c, "a", "--grace", "0s")
 	c.joined(agent)
-	for job, command := range map[string]string{"stopped": "world stop JOB --grace 0s", "drained": "drain a --grace 0s"} {
+	for job, command := range map[string]string{"stopped": "world stop JOB --grace 0s", "drained": "drain a --yes --grace 0s"} {
 		c.create(t, job, 1, deafScript)
 		onceReady(command)(c, job)
 		c.succeeds("world", "wait", job, "--for", "ended", "--timeout", "1m")

@@ -219,7 +219,7 @@ func TestGPUFault_BadFlags(t *testing.T) {
 	t.Parallel()
 	for flags, want := range map[string]string{
 		"--kernel-log /": "no regular file", "--kernel-log /no/such": "no such file", "--gpu-poll 1ms": "at least",
-		"--check-every 1m": "needs --check", "--avoid-busy-gpus --gpu-poll 0": "above 0",
+		"--check-every 1m": "needs --check",
 	} {
 		code, _, errs := muster(t, "127.0.0.1:1", append([]string{"host", "--state-dir", t.TempDir()}, strings.Fields(flags)...))
 		require.Equal(t, 2, code, errs)

@@ -26,7 +26,7 @@ func TestFence_APlaceOpensOnlyItsGPUs(t *testing.T) {
 	c := New(t)
 	agent := &Program{prefix: []string{"unshare", "--mount", "sh", "-c", ownDev + ` && exec "$@"`, "sh"}}
 	agent.init(t, "a")
-	host := []string{"host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(), "--slots", "8", "--fence-gpus"}
+	host := []string{"host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(), "--slots", "8"}
 	agent.start(host)
 	t.Cleanup(func() { agent.Stop() })
 	c.joined(agent)

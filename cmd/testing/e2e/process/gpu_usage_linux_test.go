@@ -31,7 +31,7 @@ func TestGPUUse(t *testing.T) {
 	gpus.Set(0, "utilization.gpu", "90")
 	gpus.Set(0, "memory.used", "61440")
 	gpus.Set(2, "utilization.gpu", "[N/A]")
-	r := newGPURig(New(t), gpus)
+	r := newGPURig(New(t), gpus, "--user", ownUser, "--avoid-busy-gpus=false") // the memory is in use before the job starts
 	defer r.agent.Stop()
 	ann := (&peoplePool{Cluster: r.Cluster, public: r.dir}).add(t, "ann", "--role", "operator")
 	ann.must(t, "submit", "--name", "a", "--array", "0-2", "--gpus", "1", "--restart", "all", "--", "sleep", "1000")

@@ -153,6 +153,26 @@ func TestRun_HeadIsKilled(t *testing.T) {
 	})
 }
 
+// A job with restarts still has the place of its lost node when the spare one arrives.
+func TestRun_TakesASpareNode(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	addresses, err := scratch.FreeAddresses(1)
+	require.NoError(t, err)
+	start := func(name string) *Program {
+		return Start(t, name, "run", "--nnodes", "2", "-n", "1", "--head", addresses[0], "--restart", "all",
+			"--", "sh", "-c", "echo ready; sleep 1000")
+	}
+	head := start("head")
+	requireText(t, head, "waiting for 1 of 2 nodes", 1)
+	lost := start("lost")
+	requireText(t, lost, "ready", 1)
+	lost.Kill()
+	requireText(t, head, "its host was lost", 1)
+	requireText(t, start("spare"), "ready", 1)
+	requireText(t, head, "ready", 2)
+}
+
 // TestRun_NodesThatDoNotFit: a job names the nodes that it waits for, and each node learns why it
 // has no part.
 func TestRun_NodesThatDoNotFit(t *testing.T) {

@@ -220,7 +220,7 @@ func healHost(t *testing.T, script string) {
 	}
 }
 
-// TestHeal_Agent: an agent is away for longer than its lease, but its ranks still make steps. They
+// TestHeal_Agent: an agent is away for longer than its lease, but within --replace-after. Its ranks
 // are left alone, although there is a spare host.
 func TestHeal_Agent(t *testing.T) {
 	need.RealTime(t)
@@ -230,8 +230,7 @@ func TestHeal_Agent(t *testing.T) {
 	b, _ := startHost(t, c, "machine-b")
 	spare, _ := startHost(t, c, "machine-c")
 	c.joined(a, b, spare)
-	// The next step is awaited for two report intervals, so a stall of the machine must be shorter.
-	w := c.train(t, "w", slowTrainScript(t, 200*time.Millisecond), "--restart", "all", "--backoff", "0s", "--report-interval", "2s", "--lease", "6s")
+	w := c.train(t, "w", slowTrainScript(t, 200*time.Millisecond), "--restart", "all", "--backoff", "0s", "--replace-after", "1m")
 	a.Kill()
 	c.lost("machine-a")
 	a.Again()

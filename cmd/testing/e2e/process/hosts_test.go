@@ -189,7 +189,7 @@ while :; do sleep 0.1; done`, "--grace", "20s")
 	})
 
 	t.Run("no agent comes back", func(t *testing.T) {
-		dir := c.create(t, "killed", 4, family, "--eviction", "1s")
+		dir := c.create(t, "killed", 4, family, "--replace-after", "1s")
 		c.wait(t, 0, "killed", "live")
 		all := pids(t, c, dir, 12)
 		b.Kill()
@@ -408,11 +408,13 @@ func TestHost_IsLost(t *testing.T) {
 	require.Contains(t, out, "note: its host machine-a is expired")
 	out = c.succeeds("world", "restart", "w")
 	require.Contains(t, out, "Restarting 2 ranks")
+	c.shows(`(?m)^machine-a +lost +0/2 `, "hosts")
+	c.shows("no rank starts until its earlier runs on machine-a", "explain", "w")
+	c.succeeds("cordon", "machine-a", "--powered-off")
 	c.wait(t, 0, "w", "live")
 	_, out, _ = c.Muster("ps", "w")
 	require.Len(t, regexp.MustCompile(`(?m)^[01] +Alive .* machine-b `).FindAllString(out, -1), 2, out)
 	_, out, _ = c.Muster("hosts")
-	require.Regexp(t, `(?m)^machine-a +lost +0/2 `, out)
 	require.Regexp(t, `(?m)^machine-b +alive +2/2 `, out)
 	require.Zero(t, spare.Stop())
 }
@@ -467,7 +469,7 @@ func TestHost_AskedToEnd(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, asked, 4)
 	_, out, _ = c.Muster("hosts")
-	require.NotContains(t, out, "machine-a")
+	require.Regexp(t, `(?m)^machine-a +left +0/2 `, out)
 
 	c.create(t, "v", 2, `trap 'exit 0' TERM; while :; do sleep 0.1; done`) // it has not completed
 	c.wait(t, 0, "v", "live")

@@ -111,7 +111,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 	})
 	t.Run("progress counts, and an update of the directory keeps the written files", func(t *testing.T) {
 		c.create(t, "moves", 1, "echo $MUSTER_ATTEMPT >>/marker; echo 4711 >$MUSTER_PROGRESS; sort /marker | xargs; exec sleep 1000",
-			"--image", image)
+			"--image", image, "--writable")
 		c.shows(`"step": *"4711"`, "world", "get", "moves", "-o", "json")
 		holder := me.holderOf(t, "moves/0")
 		c.must("world", "update", "moves", "--cwd", t.TempDir())
@@ -121,7 +121,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 	})
 	t.Run("one container outlasts ranks and the agent, and not the job", func(t *testing.T) {
 		dir := c.create(t, "w", 2, "echo $RANK >>/marker; echo $$ >$DIR/$MUSTER_ATTEMPT.$RANK; exec sleep 1000",
-			"--image", image, "--restart", "all", "--backoff", "0s")
+			"--image", image, "--writable", "--restart", "all", "--backoff", "0s")
 		ranks := pids(t, c, dir, 2)
 		c.wait(t, 0, "w", "live")
 		holder := me.holderOf(t, "w/0")
@@ -144,7 +144,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 		require.Equal(t, "0\n1\nfirst", c.must("exec", "w/1", "--", "sort", "/marker"), "the image is unchanged")
 
 		holder = me.holderOf(t, "w/0")
-		c.must("drain", "a") // the host gets no message that it has lost the place
+		c.must("drain", "a", "--yes") // the host gets no message that it has lost the place
 		requireGone(t, c, append(ranks, holder))
 		c.Eventually("its files to go", func() bool { return len(host.images("containers/*")) == 0 })
 	})

@@ -71,7 +71,7 @@ func TestImage_Guards(t *testing.T) {
 		require.Contains(t, bob.output(t, "reads", read), "Permission denied")
 	})
 	t.Run("no job of the shared account reaches a cache", func(t *testing.T) {
-		require.Equal(t, "cat\nchanged", dora.inImage(t, public, "id -un; echo changed >/marker; cat /marker"))
+		require.Equal(t, "cat\nchanged", dora.inImage(t, public, "id -un; echo changed >/marker; cat /marker", "--writable"))
 		markers := hostDir(h.stateDir).images("cache/*/rootfs/marker")
 		require.Len(t, markers, 2)
 		script := "exec 2>&1; for f in " + strings.Join(markers, " ") + "; do cat $f; touch $f; done; true"

@@ -74,6 +74,9 @@ func TestBootGrace_EachKindOfJobWaitsForItsDirectory(t *testing.T) {
 	c.joined(a)
 	c.succeeds("submit", "--name", "reloaded", "--hosts", "a", "--cwd", mount, "--", "true")
 	c.shows(`has just started`, "explain", "reloaded")
+	c.Eventually("the release of all jobs that the restore holds", func() bool {
+		return !strings.Contains(c.must("release", "--restored"), "may be held later")
+	})
 
 	ready := t.TempDir()
 	require.NoError(t, os.Symlink("/bin/true", filepath.Join(ready, "train")))

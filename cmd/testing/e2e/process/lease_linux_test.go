@@ -70,7 +70,7 @@ await queued out; muster state save last.state`)
 	pool.loseAll("--await-restore")
 	pool.WaitReady()
 	time.Sleep(5 * time.Second) // srun asks for its job each second, and nothing shows that it has
-	u.sh("muster state restore last.state --yes; muster uncordon " + batchHostPrefix + "1")
+	u.sh("muster state restore last.state --yes; muster release --restored; muster uncordon " + batchHostPrefix + "1")
 	require.Contains(t, u.awaitText("out", "code"), "ran\ncode 0\n")
 }
 

@@ -125,7 +125,7 @@ func TestLimits(t *testing.T) {
 		"--cpus", "8", "--memory", "1G", "--cgroups", "delegated")
 	dir := c.create(t, "neighbour", 1, holds, "--memory", "48M", "--cpus", "0.5", "--report-interval", "200ms")
 	neighbour := pids(t, c, dir, 1)[0]
-	require.Regexp(t, `LIMITS +IMAGES\n.* enforced  `, c.must("hosts"))
+	require.Regexp(t, `LIMITS +IMAGES +FENCE\n.* enforced  `, c.must("hosts"))
 
 	rank := c.firstRank("neighbour")
 	require.Equal(t, "50000", cage.setting("cpu", rank, "cpu.max", "cpu.cfs_quota_us"))

@@ -35,7 +35,7 @@ func TestPinning(t *testing.T) {
 	all := u.sh(allowedCPUs)
 	host := func(name string, flags ...string) *Program {
 		agent := cage.start(t, append([]string{"host", "--servers", p.Addresses(), "--machine", name, "--state-dir", t.TempDir(),
-			"--cgroups", "delegated", "--cpus", fmt.Sprint(cpus), "--slots", "4", "--advertise", "127.0.0.1", "--grace", "1s"}, flags...)...)
+			"--user", ownUser, "--cgroups", "delegated", "--cpus", fmt.Sprint(cpus), "--slots", "4", "--advertise", "127.0.0.1", "--grace", "1s"}, flags...)...)
 		p.joined(agent)
 		return agent
 	}
@@ -146,7 +146,7 @@ func TestLab_DefaultsMaintenanceAndReports(t *testing.T) {
 	}
 	require.Regexp(t, `ann still has 1 job, .*: job-`+long, admin.sh("muster access revoke ann"))
 	require.Contains(t, admin.sh("muster uncordon "+hosts+" -o json"), `"host": "`+batchHostPrefix+`2"`)
-	admin.sh("muster wait " + long)
+	admin.sh("muster release " + long + "; muster wait " + long)
 
 	require.Contains(t, admin.sh("muster access add bob --role user --team vison 2>&1"), "team vison is new")
 	require.NotContains(t, admin.sh("muster access add cat --role user --team vision 2>&1"), "is new")

@@ -132,9 +132,8 @@ func TestMPI_Run(t *testing.T) {
 		require.Contains(t, log, "it called MPI_Abort with code 7")
 	})
 	t.Run("Open MPI", func(t *testing.T) {
-		// Without a directory the program ends before MPI_Init, which is slow for a rank alone.
-		launcher := Start(t, "run", "run", "-n", "2", "--env", "DIR=/dev/null", "--", compileAllreduce(t, "mpicc.openmpi", "libopenmpi-dev"))
-		require.Equal(t, 2, launcher.Ended())
+		launcher := Start(t, "run", "run", "-n", "2", "--", compileAllreduce(t, "mpicc.openmpi", "libopenmpi-dev"))
+		require.Equal(t, 126, launcher.Ended())
 		require.Regexp(t, "linked against Open MPI.*--mpirun", launcher.Log())
 	})
 }

@@ -88,6 +88,9 @@ func (w poolWork) startHost(binary, dir string, flags ...string) *Program {
 		prefix: []string{"env", "-u", "CUDA_DEVICE_ORDER", w.gpus.Path(), "sh", "-c", `cd "$0" && exec "$@"`, dir},
 	}
 	agent.init(w.t, w.team)
+	if binary == Binary(w.t) { // the last release shares its account without being asked
+		flags = append(flags, "--user", ownUser)
+	}
 	agent.start(slices.Concat([]string{
 		"host", "--servers", w.c.Addresses(), "--secret-file", w.c.access.SecretFile, "--advertise", "127.0.0.1",
 		"--machine", w.team, "--label", "for=" + w.team, "--state-dir", w.team, "--slots", "8",

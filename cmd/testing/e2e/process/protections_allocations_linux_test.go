@@ -56,7 +56,7 @@ func (c *protectionCell) lostHostIsFinal() {
 
 func (c *protectionCell) drainIsFinal() {
 	_, used := c.startOnOwnHosts()
-	c.must("drain", used)
+	c.must("drain", used, "--yes")
 	c.endsForGood("CANCELLED")
 	c.outputNames("drain")
 }

@@ -41,7 +41,7 @@ func TestPython(t *testing.T) {
 	c := New(t, "--secret-file", secret, "--client-ca", authority.CertFile)
 	c.access.SecretFile = secret
 	c.client = c.Client()
-	agent, _ := startHost(t, c, "a", "--login", c.must("access", "add", "a", "--role", "host"))
+	agent, _ := startHost(t, c, "a", "--user", ownUser, "--login", c.must("access", "add", "a", "--role", "host"))
 	c.joined(agent)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -28,7 +28,7 @@ func TestClusterLog_ListsMutationsWithoutSecrets(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
-	agent, _ := startHost(t, c, "a")
+	agent, _ := startHost(t, c, "a", "--user", ownUser)
 	c.joined(agent)
 	url, _ := startReceiver(t)
 	token := c.must("access", "add", "ann", "--role", "operator", "--team", "lab", "--lasting")
@@ -122,10 +122,9 @@ func TestClusterLog_OfAStoppedServer(t *testing.T) {
 	for _, store := range []string{"boltdb", "wal"} {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
-			c := New(t, "--log-store", store, "--snapshot-bytes", "3000")
+			c := New(t, "--log-store", store, oneSnapshot)
 			s := c.follower()
-			c.succeeds("world", "create", "large", "--procs", "1", "--label", "large="+strings.Repeat("x", 3000))
-			c.Eventually("a snapshot", func() bool { return s.metric("muster_state_bytes") > 3000 })
+			c.snapshotWith("large")
 			c.succeeds("world", "create", "small", "--procs", "1")
 			c.RequireConverged()
 			c.refuses("is held by another process", "cluster", "log", "--data-dir", s.Dir)

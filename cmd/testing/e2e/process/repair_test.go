@@ -122,12 +122,8 @@ func TestCoveredDamage_StopsNoServer(t *testing.T) {
 	for store, pattern := range map[string]string{"boltdb": "raft.db", "wal": "wal/*.wal"} {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
-			c := New(t, "--snapshot-bytes", "3000", "--log-store", store)
-			c.succeeds("world", "create", "precious", "--procs", "1", "--label", "large="+strings.Repeat("x", 3000))
-			c.RequireConverged()
-			for _, s := range c.Servers {
-				c.Eventually("a snapshot", func() bool { return s.metric("muster_state_bytes") > 3000 })
-			}
+			c := New(t, oneSnapshot, "--log-store", store)
+			c.snapshotWith("precious")
 			c.succeeds("world", "create", "later", "--procs", "1")
 			c.RequireConverged()
 			for _, s := range c.Servers {
@@ -156,7 +152,7 @@ func TestCoveredDamage_StopsNoServer(t *testing.T) {
 func TestStart_NeedsItsSmallFiles(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
-	c := New(t)
+	c := New(t, "--auto-repair=false")
 	c.RequireConverged()
 	s := c.follower()
 	require.Zero(t, s.Stop())

@@ -15,7 +15,8 @@ func TestResources_GPUsAreDisjoint(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
-	agent, _ := startHost(t, c, "a", "--slots", "6", "--devices", "g0,g1,g2,g3,g4", "--check", "true", "--cpus", "7", "--memory", "64M")
+	agent, _ := startHost(t, c, "a", "--slots", "6", "--devices", "g0,g1,g2,g3,g4", "--check", "true", "--cpus", "7", "--memory", "64M",
+		"--one-gpu-list=false")
 	sees := func(world string, flags ...string) []string {
 		flags = append(flags, "--env", "CUDA_VISIBLE_DEVICES=g0,g2", "--env", "HIP_VISIBLE_DEVICES=g4")
 		dir := c.create(t, world, 2, `echo "[$CUDA_VISIBLE_DEVICES] [$HIP_VISIBLE_DEVICES] $OMP_NUM_THREADS" >$DIR/$RANK

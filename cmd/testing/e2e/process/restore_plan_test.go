@@ -106,20 +106,21 @@ func TestRestorePlan_AgreesWithWhatHappens(t *testing.T) {
 		runs    int // in all
 	}{
 		{"untouched", all, begins, "", 0, "Live", 2},
-		{"completed", nil, completes, "fails", 0, "Failed", 2},
-		{"completed-all", all, completes, "runs again", 0, "Live", 4},
-		{"completed-no-budget", []string{"--restart", "all", "--max-restarts", "0"}, completes, "runs again", 0, "Live", 4},
-		{"completed-rank", rank, completes, "runs again", 0, "Live", 4},
-		{"completed-keep", keep, completes, "unhealthy", 0, "Unhealthy", 2},
-		{"stopped-all", all, stops, "runs again", 0, "Live", 4},
-		{"half", nil, oneCompletes, "fails", 1, "Failed", 2},
-		{"half-all", all, oneCompletes, "runs again", 1, "Live", 4},
-		{"half-rank", rank, oneCompletes, "runs again", 0, "Live", 3},
-		{"half-keep", keep, oneCompletes, "unhealthy", 0, "Unhealthy", 2},
-		{"restarted-all", all, oneFails("Live", 4), "runs again", 2, "Live", 6},
-		{"restarted-rank", rank, oneFails("Live", 3), "runs again", 1, "Live", 4},
-		{"waited-and-completed", waits, completes, "runs again", 0, "Live", 4},
-		{"waited-and-runs", waits, begins, "runs again", 2, "Live", 4},
+		{"completed", nil, completes, "stays ended", 0, "Completed", 2},
+		{"completed-all", all, completes, "stays ended", 0, "Completed", 2},
+		{"completed-rank", rank, completes, "stays ended", 0, "Completed", 2},
+		{"completed-keep", keep, completes, "stays ended", 0, "Completed", 2},
+		{"failed", nil, oneFails("Failed", 2), "stays ended", 0, "Failed", 2},
+		{"stopped-all", all, stops, "stays ended", 0, "Stopped", 2},
+		{"half", nil, oneCompletes, "", 0, "Live", 2},
+		{"half-all", all, oneCompletes, "", 0, "Live", 2},
+		{"half-rank", rank, oneCompletes, "", 0, "Live", 2},
+		{"half-keep", keep, oneCompletes, "", 0, "Live", 2},
+		{"failed-keep", keep, oneFails("Unhealthy", 2), "unhealthy", 0, "Unhealthy", 2},
+		{"restarted-all", all, oneFails("Live", 4), "held", 2, "Pending", 4},
+		{"restarted-rank", rank, oneFails("Live", 3), "held", 1, "Starting", 3},
+		{"waited-and-completed", waits, completes, "stays ended", 0, "Completed", 2},
+		{"waited-and-runs", waits, begins, "held", 2, "Pending", 2},
 		{"still-waits", []string{"--on", "comes=never"}, func(*plannedJob) {}, "", 0, "Pending", 0},
 	}
 	jobs := map[string]*plannedJob{}
@@ -145,9 +146,9 @@ func TestRestorePlan_AgreesWithWhatHappens(t *testing.T) {
 
 	plan, effects := c.plan(t, file)
 	text := c.must("state", "restore", file, "--plan")
-	require.Regexp(t, `(?m)^completed-all +Completed +runs again +0 +it has ended since the backup; all ranks will run again$`, text)
-	require.Contains(t, text, "This ends 11 running programs.")
-	require.Equal(t, restorePlan{Worlds: plan.Worlds, EndedPrograms: 11, EndedProcs: 4, Unknown: []string{}}, plan)
+	require.Regexp(t, `(?m)^completed-all +Completed +stays ended +0 +it has ended since the backup, and stays Completed$`, text)
+	require.Contains(t, text, "This ends 9 running programs.")
+	require.Equal(t, restorePlan{Worlds: plan.Worlds, EndedPrograms: 9, EndedProcs: 4, Unknown: []string{}}, plan)
 	before := map[string][]int{}
 	for name, j := range jobs {
 		before[name] = j.running()
@@ -175,6 +176,10 @@ func TestRestorePlan_AgreesWithWhatHappens(t *testing.T) {
 			return ended == one.ended
 		})
 	}
+	require.Contains(t, c.must("release", "--restored"), "Released 3 jobs.")
+	for name, runs := range map[string]int{"restarted-all": 6, "restarted-rank": 4, "waited-and-runs": 4} {
+		jobs[name].await("Live", runs)
+	}
 	require.Zero(t, agent.Stop())
 	require.Zero(t, second.Stop())
 }
@@ -185,8 +190,11 @@ func TestRestorePlan_NothingIsLeft(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
+	empty := filepath.Join(t.TempDir(), "empty.state")
+	c.must("state", "save", empty)
 	agent, _ := startHost(t, c, "a", "--slots", "4")
-	fails, again := newPlannedJob(t, c, "fails", "--replace-after", "1s"), newPlannedJob(t, c, "again", "--restart", "all")
+	fails := newPlannedJob(t, c, "fails", "--replace-after", "1s")
+	again := newPlannedJob(t, c, "again", "--restart", "all", "--replace-after", "0s")
 	c.must("world", "create", "joins", "--procs", "1", "--eviction", "never")
 	joins := &plannedJob{c, t, "joins", t.TempDir()}
 	member, err := c.Client().Join(t.Context(), client.MemberConfig{World: "joins"})
@@ -199,9 +207,10 @@ func TestRestorePlan_NothingIsLeft(t *testing.T) {
 	again.complete()
 	require.NoError(t, member.Complete(t.Context()))
 	require.Zero(t, agent.Stop())
+	c.must("state", "restore", empty, "--yes") // the cluster forgets those ends
 
 	_, effects := c.plan(t, file)
-	for name, outcome := range map[string]string{"fails": "fails", "again": "runs again", "joins": "unhealthy"} {
+	for name, outcome := range map[string]string{"fails": "fails", "again": "held", "joins": "unhealthy"} {
 		require.Equal(t, outcome, effects[name].Outcome, name)
 	}
 	c.must("state", "restore", file, "--yes")
@@ -209,6 +218,7 @@ func TestRestorePlan_NothingIsLeft(t *testing.T) {
 	joins.await("Unhealthy", 0)
 	again.await("Pending", 2)
 	other, _ := startHost(t, c, "b")
+	c.must("release", "--restored")
 	again.await("Live", 4)
 	require.Zero(t, other.Stop())
 }
@@ -219,6 +229,8 @@ func TestRestorePlan_WorldEndsInTheFile(t *testing.T) {
 	t.Parallel()
 	c := OneServer(t, "--lease", "10s")
 	agent, _ := startHost(t, c, "a", "--slots", "4")
+	empty := filepath.Join(t.TempDir(), "empty.state")
+	c.must("state", "save", empty)
 	ended := newPlannedJob(t, c, "ended", "--restart", "all", "--backoff", "10ms")
 	const slowToStop = `trap 'until [ -e $DIR/end ]; do sleep 0.1; done; exit' TERM; echo $$ >> $DIR/runs; while :; do sleep 0.1; done`
 	dir := c.create(t, "stopping", 2, slowToStop, "--restart", "all", "--backoff", "10ms", "--grace", "1m")
@@ -232,7 +244,11 @@ func TestRestorePlan_WorldEndsInTheFile(t *testing.T) {
 	c.must("state", "save", newer)
 	touch(t, stopping.dir, "end")
 	stopping.await("Stopped", 2)
+	c.must("state", "restore", empty, "--yes") // the cluster forgets those ends
 	c.must("state", "restore", older, "--yes")
+	ended.await("Pending", 2)
+	stopping.await("Pending", 2)
+	c.must("release", "--restored")
 	ended.await("Live", 4)
 	stopping.await("Live", 4)
 
@@ -271,15 +287,18 @@ func TestRestorePlan_OnAnEmptyCluster(t *testing.T) {
 	plan, effects := c.plan(t, file)
 	for name, detail := range map[string]string{
 		"runs": "it continues if its processes still run", "fails": "otherwise it will be shown as Failed",
-		"again": "otherwise all ranks will run again", "waits": "even if it has already run since then",
+		"again": "otherwise it is held until you release it",
 	} {
 		require.Equal(t, "unknown", effects[name].Outcome, name)
 		require.Contains(t, effects[name].Detail, detail)
 	}
+	require.Equal(t, "held", effects["waits"].Outcome)
 	require.Contains(t, plan.Unknown[0], "started after the backup will be stopped")
 	require.Contains(t, c.must("state", "restore", file, "--plan"), plan.Unknown[0])
 	c.must("state", "restore", file, "--yes")
 	fails.await("Failed", 2)
+	again.await("Pending", 2)
+	require.Contains(t, c.must("release", "--restored"), "Released 2 jobs.")
 	again.await("Live", 4)
 	runs.await("Live", 2)
 	require.Len(t, runs.running(), 2)

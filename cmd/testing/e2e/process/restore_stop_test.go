@@ -11,7 +11,7 @@ import (
 )
 
 // TestRestore_UndoneStopUsesNoRestart: programs are saving their work when a restore undoes their
-// stop. Only their keepers still know of it, since the agent and the leader are killed, too.
+// stop. Only their keepers still know of it, since the agent is killed and the servers are lost.
 func TestRestore_UndoneStopUsesNoRestart(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
@@ -36,12 +36,16 @@ echo $$ >> $DIR/runs; while :; do sleep 0.1; done`
 		})
 	}
 	agent.Kill()
+	c.loseAll()
+	c.Leader()
 	c.must("state", "restore", file, "--yes")
 	c.Leader().Kill()
 	agent.Again()
 	c.joined(agent)
 	for _, j := range jobs {
 		touch(t, j.dir, "saved")
+		j.await("Pending", 1)
+		c.must("release", j.name)
 		j.await("Live", 2)
 		require.Contains(t, c.history(j.name), "a restore has undone the stop")
 	}

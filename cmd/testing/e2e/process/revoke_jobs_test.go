@@ -33,7 +33,7 @@ func TestRevoke_TellsWhichJobsEnd(t *testing.T) {
 	said := admin.sh("muster access revoke ann")
 	host.Signal(syscall.SIGCONT)
 	require.Regexp(t, `3 jobs of ann will end .*: running-\d+, (dependent|queued)-\d+, (dependent|queued)-\d+\.`, said)
-	require.Regexp(t, `ann still has 3 jobs, .*: batch-\d+, detached-\d+, second-\d+\.\nThey keep running`, said)
+	require.Regexp(t, `ann still has 3 jobs, .*: batch-\d+, detached-\d+, second-\d+\.\nTheir ranks keep running`, said)
 
 	// The leader waits a minute before it ends the jobs that have no hosts.
 	ann.Eventually("the end of the running job", func() bool { return !slices.Contains(jobs(), "running") })

@@ -194,7 +194,7 @@ func TestRun_OnSeveralNodes(t *testing.T) {
 		require.Contains(t, nodes[0].Log(), "interrupted")
 	})
 	t.Run("one node is killed", func(t *testing.T) {
-		nodes := run(t, "job-4", `echo ready $$; sleep 1000`)
+		nodes := run(t, "job-4", `echo ready $$; sleep 1000`, "--replace-after", "1s")
 		var all []int
 		for _, n := range nodes {
 			c.Eventually("output", func() bool { return strings.Count(n.Log(), "ready") == 2 })
@@ -204,7 +204,7 @@ func TestRun_OnSeveralNodes(t *testing.T) {
 				all = append(all, pid)
 			}
 		}
-		code, _, errs := c.Muster("world", "wait", "job-4", "--for", "live") // --eviction counts from then on
+		code, _, errs := c.Muster("world", "wait", "job-4", "--for", "live")
 		require.Zero(t, code, errs)
 		nodes[0].Kill()
 		require.Equal(t, 93, nodes[1].Ended())

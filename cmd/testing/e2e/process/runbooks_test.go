@@ -110,6 +110,19 @@ func TestRunbook_AllLost(t *testing.T) {
 	require.Contains(t, shown, "Saving [")
 }
 
+// oneSnapshot makes snapshotWith cause the first snapshot. The entries of a new cluster take about
+// 3,000 bytes, and more with each election.
+const oneSnapshot = "--snapshot-bytes=20000"
+
+// snapshotWith creates a large world, and waits until each server has a snapshot with it.
+func (c *Cluster) snapshotWith(world string) {
+	c.t.Helper()
+	c.succeeds("world", "create", world, "--procs", "2", "--", "echo", strings.Repeat("x", 20000))
+	for _, s := range c.Servers {
+		c.Eventually("a snapshot", func() bool { return s.metric("muster_state_bytes") > 20000 })
+	}
+}
+
 // spoil changes a byte in each occurrence of a text in a file.
 func spoil(t *testing.T, path, text string) {
 	file, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -129,10 +142,9 @@ func spoil(t *testing.T, path, text string) {
 func TestRunbook_DamagedFiles(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
-	c := New(t, "--snapshot-bytes", "3000")
+	c := New(t, oneSnapshot, "--auto-repair=false")
 	n2 := c.Servers[1]
-	c.succeeds("world", "create", "precious", "--procs", "2", "--label", "large="+strings.Repeat("x", 3000))
-	c.Eventually("a snapshot", func() bool { return n2.metric("muster_state_bytes") > 3000 })
+	c.snapshotWith("precious")
 	refuses := func(path, text, remedy string) {
 		spoil(t, path, text)
 		n2.Start()

@@ -49,6 +49,7 @@ func TestSbatch_LostHost(t *testing.T) {
 	t.Parallel()
 	const script = `#!/bin/bash
 #SBATCH --nodes=2 --open-mode=append
+#MUSTER --replace-after 0s
 echo "restart ${SLURM_RESTART_COUNT-unset} on $(scontrol show hostnames | sort | paste -sd ' ')"
 srun bash -c '[ -n "$SLURM_RESTART_COUNT" ] || { echo $$ >>tasks/$SLURM_JOB_ID; exec sleep 600; }'
 echo "srun has returned $?"
@@ -70,8 +71,7 @@ echo "srun has returned $?"
 			u := p.user(t)
 			u.sh("mkdir tasks")
 			requeued := u.sbatch("-o requeued", script)
-			// Such a job would wait half a minute for its host to return.
-			once := u.sbatch("-o once --no-requeue", strings.Replace(script, "\n", "\n#MUSTER --replace-after 0s\n", 1))
+			once := u.sbatch("-o once --no-requeue", script)
 			tasks := pids(t, u.Cluster, filepath.Join(u.dir, "tasks"), 4)
 			p.joined(p.addHost(t, "127.0.0.3").Program)
 
@@ -125,7 +125,7 @@ func TestSbatch_StepsNeedNoCluster(t *testing.T) {
 	u := p.user(t)
 	id := u.sbatch("--open-mode=append", onTwoNodes+`
 mkfifo input
-srun -N1 -r1 cat <input &
+srun --overlap -N1 -r1 cat <input &
 exec 3>input
 for phase in start no-servers no-agents restored; do
 	until [ -e $phase ] || [ -e restored ]; do sleep 0.1; done

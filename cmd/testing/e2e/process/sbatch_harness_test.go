@@ -21,6 +21,9 @@ import (
 // loopback, so programs reach each node by its name, and no name server is involved.
 const batchHostPrefix = "127.0.0."
 
+// ownUser is the --user with which an agent runs the jobs of all people under its own account.
+var ownUser = fmt.Sprint(os.Getuid())
+
 // batchPool is a cluster for jobs of sbatch. It needs neither root nor namespaces, so all of its
 // hosts print the same for `hostname`: scripts use $SLURMD_NODENAME.
 type batchPool struct {
@@ -66,7 +69,7 @@ func (p *batchPool) addHost(t *testing.T, name string, flags ...string) *batchHo
 	h.Program = Start(t, name, slices.Concat([]string{
 		"host", "--servers", p.Addresses(), "--machine", name, "--state-dir", string(h.stateDir),
 		"--cpus", "16", "--memory", "4000M", "--devices", "0,1,2,3", "--label", "partition=all",
-		"--advertise", "127.0.0.1", "--cgroups", "off", "--gpu-poll", "0", "--grace", "1s",
+		"--advertise", "127.0.0.1", "--cgroups", "off", "--gpu-poll", "0", "--grace", "1s", "--user", ownUser,
 	}, flags)...)
 	t.Cleanup(func() {
 		if h.Running() && !h.run.Ended() {

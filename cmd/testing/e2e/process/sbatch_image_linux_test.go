@@ -101,7 +101,7 @@ func TestPyxis_OutputOfStepsOutlastsTheImageWithAnUpload(t *testing.T) {
 	need.RealTime(t)
 	u := newPyxisPool(t).user(t)
 	u.sh("mkdir sent; touch sent/data")
-	u.requirePrints("--container-image $TWO", `#MUSTER --upload sent
+	u.requirePrints("--container-image $TWO --container-writable", `#MUSTER --upload sent
 srun -N1 -o step.out pwd; cat step.out
 mkdir eval; cd eval; srun -N1 -o step.out pwd`, "/code")
 	require.Equal(t, "/code\n", u.read("step.out"))

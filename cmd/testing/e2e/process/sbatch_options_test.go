@@ -51,7 +51,7 @@ srun sh -c 'echo $SLURM_JOB_ACCOUNT $SLURM_JOB_QOS $((SLURM_JOB_END_TIME - $0))'
 	t.Run("the team and the host give the defaults", func(t *testing.T) {
 		u := p.user(t)
 		u.joined(Start(t, "gpu1", "host", "--servers", p.Addresses(), "--machine", "gpu1", "--state-dir", t.TempDir(),
-			"--label", "partition=gpu", "--cgroups", "off", "--gpu-poll", "0"))
+			"--label", "partition=gpu", "--cgroups", "off", "--gpu-poll", "0", "--user", ownUser))
 		u.must("team", "set", "vision", "--default-time", "5m")
 		u.env = append(u.env, "MUSTER_TOKEN="+u.must("access", "add", "bob", "--role", "operator", "--team", "vision", "--lasting"))
 		u.sbatch("--wait -o out -w gpu1",

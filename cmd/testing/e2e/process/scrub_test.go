@@ -131,6 +131,7 @@ func TestTruncatedLog_StopsAServerUntilItIsRepaired(t *testing.T) {
 	check := Start(t, "check", append(s.Args(), "--check")...)
 	require.Equal(t, 1, check.Ended())
 	require.Regexp(t, finding, check.Log())
+	s.Prefix = []string{"env", "MUSTER_AUTO_REPAIR=false"}
 	s.Start()
 	require.Equal(t, 1, s.Ended())
 	require.Regexp(t, finding, s.Log()[s.from:])

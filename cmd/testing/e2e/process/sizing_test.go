@@ -25,7 +25,7 @@ func TestSizing_BatchJobsAvoidADrainThatTheyWouldMiss(t *testing.T) {
 	p := newBatchPool(t, 0)
 	for i, flags := range []string{"--cpus=16 --label=partition=first", "--cpus=8 --label=partition=second", "--cpus=8 --label=partition=second"} {
 		common := []string{
-			"host", "--servers", p.Addresses(), "--machine", fmt.Sprint(batchHostPrefix, i+1), "--state-dir", t.TempDir(),
+			"host", "--user", ownUser, "--servers", p.Addresses(), "--machine", fmt.Sprint(batchHostPrefix, i+1), "--state-dir", t.TempDir(),
 			"--slots", "16", "--advertise", "127.0.0.1", "--cgroups", "off",
 		}
 		agent := Start(t, fmt.Sprint(batchHostPrefix, i+1), append(common, strings.Fields(flags)...)...)
@@ -119,7 +119,7 @@ func TestSizing_JobsWithoutGPUsRunOnHostsThatJoinLater(t *testing.T) {
 	ann := p.member(t)
 	p.must("team", "set", "vision", "--default-cpus-per-gpu", "7", "--default-memory-per-gpu", "56G", "--default-memory-per-cpu", "50M")
 	join := func(name string, flags ...string) {
-		agent, _ := startHost(t, p.Cluster, name, append(flags, "--cpus", "4", "--memory", "1G", "--cgroups", "off")...)
+		agent, _ := startHost(t, p.Cluster, name, append(flags, "--cpus", "4", "--memory", "1G", "--cgroups", "off", "--user", ownUser)...)
 		p.joined(agent)
 	}
 	ann.sh("muster submit --name early -- true")

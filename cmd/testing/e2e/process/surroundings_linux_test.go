@@ -54,7 +54,7 @@ func TestPodmanScript_PassesWhatTheAgentSets(t *testing.T) {
 func TestHost_OneGPUList(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
-	onOwnServer(t, `HIP_VISIBLE_DEVICES=0 $M host --state-dir h --devices 0 --one-gpu-list 2>log &
+	onOwnServer(t, `HIP_VISIBLE_DEVICES=0 $M host --state-dir h --devices 0 2>log &
 		lists='test "${CUDA_VISIBLE_DEVICES-unset}/${HIP_VISIBLE_DEVICES-unset}" = $0'
 		$M submit --wait --gpus 1 -- sh -c "$lists" 0/unset
 		$M submit --wait --gpus 0 -- sh -c "$lists" /`)

@@ -166,7 +166,7 @@ var releasedPythonTests = []string{
 	"test_operators.Operators.test_life_of_a_world", "test_operators.Operators.test_learns_the_servers",
 	"test_members.Members.test_stop_waits_for_the_program", "test_members.Members.test_exception_is_the_cause",
 	"test_members.Members.test_take_over", "test_members.Members.test_revoked",
-	"test_members.Hosted.test_progress_and_drain", "test_members.Hosted.test_exit_code_counts",
+	"test_members.Hosted.test_exit_code_counts", // test_progress_and_drain expects a drain that does not wait
 	"test_submit.Submit.test_directory_and_environment", "test_upload.Arrival.test_frozen_and_sent_once",
 	"test_jobs.Jobs.test_roles_find_each_other", "test_jobs.Jobs.test_array_and_retry", "test_jobs.Jobs.test_scale_and_stop",
 }

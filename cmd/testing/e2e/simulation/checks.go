@@ -77,10 +77,12 @@ func (c *cluster) checkLeader() {
 
 // checkLeftovers is called when all worlds have ended.
 func (c *cluster) checkLeftovers() {
-	if eventually(leftoverTime, func() bool { return !slices.ContainsFunc(c.hosts, func(h *host) bool { return h.leftovers() != nil }) }) {
+	if eventually(leftoverTime, func() bool {
+		return !slices.ContainsFunc(c.allHosts(), func(h *host) bool { return h.leftovers() != nil })
+	}) {
 		return
 	}
-	for _, h := range c.hosts {
+	for _, h := range c.allHosts() {
 		if left := h.leftovers(); left != nil {
 			c.record.Failf(workload.Leftovers, time.Now(), []string{h.name}, "%v after the last world, %s still has %q", leftoverTime, h.name, left)
 		}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/node"
 	"muster/cmd/testing/e2e/inprocess"
 	"muster/cmd/testing/e2e/workload"
@@ -38,6 +40,7 @@ type cluster struct {
 	moments moments
 	secret  *tlsconf.Secret
 	hosts   []*host
+	heir    atomic.Pointer[host] // has taken the name of one of the hosts; nil if none has
 	users   *workload.Workload
 	// admin changes the servers. No fault strikes its machine.
 	admin *client.Cluster
@@ -71,6 +74,8 @@ func execute(p plan, finish func(*workload.Record)) {
 		setup, run = setup.forBatch(), (*cluster).executeBatch
 	case holdPlan:
 		setup, run = setup.forHolds(), (*cluster).executeHolds
+	case cutPlan:
+		setup, run = setup.forCuts(), (*cluster).executeCuts
 	case allocationPlan:
 		setup, run = setup.forBatch(), (*cluster).executeAllocations
 	}
@@ -81,10 +86,16 @@ func execute(p plan, finish func(*workload.Record)) {
 		finish(c.record)
 	}
 	c.noteFirstRules()
-	run(c, p, workload.Config{
+	users := workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
-		ConnectAs: c.connectAs(), Uploads: true, Images: true, Starts: true,
-	})
+		ConnectAs: c.connectAs(), Uploads: true, Images: true, Starts: true, Cuts: cuts, IsOff: c.isOff,
+	}
+	if !setup.keepFollowsJob {
+		users.Keep = keep
+	}
+	run(c, p, users)
+	c.record.CheckOneWriter()
+	c.checkPauses()
 	finish(c.record)
 }
 
@@ -130,12 +141,35 @@ func newCluster(seed uint64, setup setup, finish func(*workload.Record)) *cluste
 		c.addServer(c.setup.rules)
 	}
 	for _, offer := range c.setup.hosts {
-		h := &host{machine: machine{name: offer.Name, cluster: c}, offer: offer, ports: map[string]bool{}}
+		h := c.newHost(offer.Name, offer)
 		c.hosts = append(c.hosts, h)
 		go h.supervise(h.run)
 	}
 	c.admin = c.newClient(c.newSockets("admin")).Cluster()
 	return c
+}
+
+// newHost returns a machine that does not run yet. It takes the name of the offer from any other.
+func (c *cluster) newHost(machineName string, offer workload.Host) *host {
+	return &host{
+		machine: machine{name: machineName, cluster: c}, offer: offer, ports: map[string]bool{},
+		pages: map[keeper.LeaseID]*keeper.Lease{}, drift: (c.chance.intN(3) - 1) * maxDrift,
+	}
+}
+
+// allHosts includes a machine that has taken a name.
+func (c *cluster) allHosts() []*host {
+	if heir := c.heir.Load(); heir != nil {
+		return append(slices.Clone(c.hosts), heir)
+	}
+	return c.hosts
+}
+
+// isOff is workload.Config.IsOff. The operator leaves the keepers of an abandoned host their
+// --keep.
+func (c *cluster) isOff(name string) bool {
+	h := c.gpuHost(name)
+	return h.isAbandoned.Load() && len(h.running()) == 0
 }
 
 func (c *cluster) addServer(rules uint32) *server {
@@ -193,11 +227,11 @@ func (c *cluster) newSockets(machine string) *raftnodetest.Sockets {
 }
 
 func (c *cluster) newClient(s *raftnodetest.Sockets) *client.Client {
-	return c.newClientAs(client.Config{Keys: c.keys(), Insecure: !c.setup.secured}, s)
+	return c.newClientAs(client.Config{Keys: c.keys(), Insecure: !c.setup.secured}, s.Dial)
 }
 
-func (c *cluster) newClientAs(cfg client.Config, s *raftnodetest.Sockets) *client.Client {
-	cfg.Servers, cfg.Dial = c.addresses(), s.Dial
+func (c *cluster) newClientAs(cfg client.Config, dial func(context.Context, string) (net.Conn, error)) *client.Client {
+	cfg.Servers, cfg.Dial = c.addresses(), dial
 	cl, err := client.New(cfg)
 	if err != nil {
 		panic(fmt.Sprintf("make a client: %v", err))
@@ -221,7 +255,7 @@ func (c *cluster) connectAs() func(machine, token string) *client.Client {
 		return nil
 	}
 	return func(machine, token string) *client.Client {
-		return c.newClientAs(client.Config{Token: token}, c.newSockets(machine))
+		return c.newClientAs(client.Config{Token: token}, c.newSockets(machine).Dial)
 	}
 }
 

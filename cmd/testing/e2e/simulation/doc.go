@@ -11,17 +11,27 @@
 //
 // A goroutine cannot be killed or paused. Instead, a process that is killed loses its connections,
 // its disk and its keepers, and what it still does reaches nobody. A paused one waits in its calls
-// to them, but its timers go on.
+// to them, but its timers go on. The same holds for a program that its keeper has paused, by the
+// real keeper.Lease and up to a second late. The clock of a host may drift by 1/1,000.
 //
 // # Checks
 //
-// All checks except the last three rely only on what programs and clients have observed.
+// All checks except the last three rely only on what programs, keepers and clients have observed.
 //
 //   - linearizable: Reads and writes of worlds are consistent with a single order that respects
 //     real time, and each request takes effect once.
 //   - once: No order, task or completed role is executed twice, except after a restore or a retry.
 //     No rank has two processes on the same host.
 //   - fencing: No program starts after its rank has been reassigned.
+//   - one-writer: No rank has two runs that are not paused, even across the worlds that a job
+//     creates for one replica. Exempt are an earlier run of rules without pauses, and one that
+//     never pauses and is restarted by hand after its wait.
+//   - short-cut: No run is told to end because of a cut, or a frozen or dead agent, if its hosts
+//     can report again within the lease and the wait of its world. That wait counts as 0 while
+//     ranks are starting, and for a job of several roles. An explicit --keep bounds it for a dead
+//     agent.
+//   - needless-pause: No run on a sound host is paused while one server is out, while servers
+//     refuse connections, or after the last leader was stopped in good order.
 //   - devices: No device is held by two ranks. No world is assigned a host that does not accept new
 //     ranks. No world is assigned capacity that is already in use. No world gets more than its
 //     team's limit allows.
@@ -32,7 +42,7 @@
 //   - restarts: The number of restarts that count toward a world's restart limit does not exceed
 //     the number of times that its programs failed.
 //   - outcome: Every termination and every signal has a cause, no grace period is cut short, and no
-//     task is lost.
+//     task is lost. Only a run that is paused, or may have a successor, gets no grace.
 //   - size: All ranks of an attempt agree on the world size, and that size is allowed.
 //   - quota, holding: Scheduler promises 1 and 2 (guarantees.md) hold even when users try every
 //     flag and command with extreme values.
@@ -56,7 +66,9 @@
 //     arrives exactly once and in order.
 //   - progress: The cluster has a leader 30 s after the last fault. A further limit of 3 minutes
 //     starts once those 30 s have passed and the operator has stopped making changes. Within that
-//     limit, every world that fits in the pool must have run or ended.
+//     limit, every world that fits in the pool must have run or ended. The operator says that a
+//     host is off once it has no programs left and will never return. If an agent was replaced by
+//     one with another key, the limit starts after the waits of its runs.
 //   - leftovers: No process, directory, port or upload remains on a host 90 s after the last world
 //     has ended. No world outlives its job.
 //   - replicas: All servers have the same state at the same log index, and they eventually reach a
@@ -72,12 +84,15 @@
 //   - A server's files on disk. The disk search covers these.
 //   - A complete pause of a process. In the simulation, the timers of a paused process keep
 //     running.
+//   - Drift in the timers of an agent. Only its keepers and their lease follow the host's clock.
+//   - Pauses of programs that have joined, since only greedy users run those, on sound hosts.
 //   - Jumps in a host's wall clock, and disk faults that affect the files of programs and keepers.
 //   - Older binaries. The current code runs the previous version of the rules.
 //   - The previous rules with the special workloads, such as greedy and gpus. Only the usual
 //     workload starts with those rules.
 //   - Large pools, many failures of the same rank, and anything that takes hours.
 //
-// The torture test applies the same checks to real processes. It restores no backups, compares the
-// servers' states only at the end, and allows 5 s of slack for stalled processes.
+// The torture test applies the same checks to real processes, except the three about pauses. It
+// restores no backups, compares the servers' states only at the end, and allows 5 s of slack for
+// stalled processes.
 package simulation

@@ -46,19 +46,19 @@ func (c *cluster) strike(ctx context.Context, f fault) {
 	if f.Aim != "" {
 		c.record.Reach(faultHitAim, s.subject)
 	}
-	all := append(slices.Clone(kinds), upgrade)
+	all := slices.Concat(kinds, cutFaults, []kind{upgrade})
 	all[slices.IndexFunc(all, func(k kind) bool { return k.name == f.Kind })].strike(s)
 }
 
 // begin notes that the fault strikes a server, or a machine that the workload knows.
 func (s *strike) begin(machine string, isServer bool) (end func()) {
-	subject := machine
+	subject, beginOutage := machine, s.record.BeginOutage
 	if isServer {
-		subject = ""
+		subject, beginOutage = "", s.record.BeginServerOutage
 	}
 	what := fmt.Sprintf("FAULT #%d: %s: %s", s.fault.Number, s.fault.Kind, machine)
 	s.record.Notef(subject, "%s", what)
-	return together(s.record.BeginOutage(subject, s.fault.Kind), func() { s.record.Notef(subject, "%s is over", what) })
+	return together(beginOutage(machine, s.fault.Kind), func() { s.record.Notef(subject, "%s is over", what) })
 }
 
 // last waits for the length of the fault, and then mends it.
@@ -151,7 +151,7 @@ func drainWhileStarting(least, most time.Duration) func(*strike) {
 
 var serverFaults = []kind{
 	onServer("a server crashes", (*server).kill),
-	onServer("a server is stopped", (*server).stop),
+	onServer(workload.ServerStopped, (*server).stop),
 	onServer("a server loses power", (*server).powerOff),
 	onServer("a server is paused", (*server).pause),
 	onServer("a server's disk is full", func(s *server) func() { return s.diskFull.hold() }),
@@ -178,7 +178,7 @@ var serverFaults = []kind{
 }
 
 var hostFaults = []kind{
-	onHost("an agent crashes", (*host).kill),
+	onHost(workload.AgentCrashes, (*host).kill),
 	onHost("an agent is stopped", (*host).stop),
 	onHost("an agent is paused", (*host).pause),
 	outlasting(orderAccepted, onHost("an agent is paused", (*host).pause)),
@@ -216,5 +216,6 @@ var hostFaults = []kind{
 		target := s.someHost()
 		s.begin(target.name, false)
 		pick(s.random, target.kill, target.powerOff)()
+		target.isAbandoned.Store(true)
 	}},
 }

@@ -16,6 +16,8 @@ func (c *cluster) cut(a, b string) (mend func()) {
 	return c.network.ImpairBoth(impairment{From: a, To: b, Blocked: true})
 }
 
+const hostCutOff = "a machine is cut off"
+
 var networkFaults = []kind{
 	onServer("a server is cut off", func(s *server) func() { return s.cluster.cut(s.name, "") }),
 	onServer("a server cannot send", func(s *server) func() { return s.cluster.network.Impair(impairment{From: s.name, Blocked: true}) }),
@@ -45,7 +47,7 @@ var networkFaults = []kind{
 		s.fault.For = min(s.fault.For, lease/4)
 		s.last(mend...)
 	}},
-	onLinks("a machine is cut off", func(s *strike, machine string) func() { return s.cut(machine, "") }),
+	onLinks(hostCutOff, func(s *strike, machine string) func() { return s.cut(machine, "") }),
 	onLinks("a machine cannot send", func(s *strike, machine string) func() {
 		return s.network.Impair(impairment{From: machine, Blocked: true})
 	}),

@@ -26,9 +26,11 @@ const stateDir = "/simulated/state"
 // host is a machine that runs an agent, with its files, keepers and ports.
 type host struct {
 	machine
-	offer  workload.Host
-	files  files
-	member atomic.Pointer[client.Member] // of its last agent
+	offer       workload.Host
+	drift       int         // of its clock, in millionths
+	isAbandoned atomic.Bool // no agent will ever run again
+	files       files
+	member      atomic.Pointer[client.Member] // of its last agent
 	// deadWorlds has the names of the worlds whose paths hang. keeperOf has all keepers by directory.
 	deadWorlds, keeperOf sync.Map
 	// The keys are each images.Source.CacheKey, and each *imageContainer that lives.
@@ -36,11 +38,13 @@ type host struct {
 	// The keys are each *parkedProcess that lives.
 	parked sync.Map
 
-	mu      sync.Mutex
-	keepers []*rankKeeper // that run
-	lastPid int
-	boots   int
-	ports   map[string]bool
+	mu       sync.Mutex
+	keepers  []*rankKeeper // that run
+	lastPid  int
+	boots    int
+	ports    map[string]bool
+	pages    map[keeper.LeaseID]*keeper.Lease
+	lastPage int
 }
 
 func (h *host) run(p *process) error {
@@ -61,10 +65,11 @@ func (h *host) run(p *process) error {
 	cl := c.newClient(p.sockets)
 	defer cl.Close()
 	a, err := agent.New(agent.Config{
-		Client: cl, Insecure: !c.setup.secured, Name: h.name, Advertise: h.name, Labels: h.offer.Labels, State: state, Ports: ports,
+		Client: cl, Insecure: !c.setup.secured, Name: h.offer.Name, Advertise: h.name, Labels: h.offer.Labels, State: state, Ports: ports,
 		Offer:  &musterv1.HostSpec{Slots: h.offer.Slots, Devices: h.offer.Devices, MilliCpus: 8000, MemoryBytes: 64 << 30},
 		Output: noOutput{}, Keep: keep, Logger: c.logger(h.name, p, h.read), OnJoin: h.joined, AllowExec: true,
 		Images: &imageEngine{host: h, process: p}, NoGPUMonitor: true, NoScratch: true,
+		KeepFollowsJob: c.setup.keepFollowsJob, TakeOver: h.name != h.offer.Name,
 	})
 	if err != nil {
 		return err
@@ -99,6 +104,7 @@ func (h *host) powerOff() (restart func()) {
 	}
 	h.mu.Lock()
 	h.boots++
+	clear(h.pages)
 	h.mu.Unlock()
 	if h.files.crash(h.cluster.chance) {
 		h.cluster.record.Reach(fileLost, h.name)
@@ -200,8 +206,6 @@ func (m *agentMachine) Boot() string {
 	defer m.host.mu.Unlock()
 	return fmt.Sprint(m.boots)
 }
-
-func (h *host) uptime() time.Duration { return time.Hour + time.Since(h.cluster.record.Began) }
 
 func (m *agentMachine) Listen(network, address string) (io.Closer, error) {
 	h, name := m.host, network+" "+address

@@ -34,6 +34,7 @@ type rankKeeper struct {
 	orders     chan keeperOrder
 	dirRemoved atomic.Bool
 	writes     atomic.Uint64 // of its program
+	asleep     gate          // is held while its program is paused, and after SIGKILL
 	alive      context.Context
 	end        context.CancelFunc
 	done       chan struct{} // closed when nothing of it is left
@@ -42,12 +43,15 @@ type rankKeeper struct {
 	status  keeper.Status
 	agents  int       // that hold it
 	changed sync.Cond // also at its end
+	// observed is its run, and update stores that in the record; nil before the program has begun.
+	observed workload.Run
+	update   func(workload.Run)
 }
 
 // keeperOrder without any field only says that the number of agents has changed.
 type keeperOrder struct {
 	signal       syscall.Signal
-	stop         bool
+	stop, resume bool
 	grace, delay time.Duration
 	reason       string
 }
@@ -137,7 +141,8 @@ func (k *rankKeeper) run() {
 		k.hang()
 		return
 	}
-	if h.uptime() >= k.spec.StartBy {
+	lacksPage := k.spec.Pause != nil && h.page(k.spec.Pause.Lease) == nil
+	if h.uptime() >= k.spec.StartBy || lacksPage {
 		h.cluster.record.Reach(startTooLate, h.name)
 		k.publish(keeper.Status{Ended: true, Late: true, Code: keeper.CodeCannotRun})
 		return
@@ -188,7 +193,15 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 		default: // signals that are pending become one
 		}
 	}
+	pauser, chance := k.newPauser(), k.host.cluster.chance
 	stop := func(o keeperOrder) {
+		if pauser.isPaused() {
+			if !asked {
+				asked, sent, reason = true, true, o.reason
+			}
+			pauser.doom(kill, chance.upTo(maxDying))
+			return
+		}
 		if until.IsZero() || time.Until(until) > o.grace {
 			until, deadline = time.Now().Add(o.grace), time.After(o.grace)
 		}
@@ -204,8 +217,11 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 		}
 		select {
 		case o := <-k.orders:
+			if o.resume {
+				pauser.resume()
+			}
 			if o.signal == syscall.SIGKILL {
-				kill()
+				pauser.doom(kill, 0)
 			} else if o.signal != 0 {
 				send(o.signal)
 			}
@@ -216,12 +232,18 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 		case <-alone:
 			k.host.cluster.record.Reach(keepRanOut, k.host.name)
 			stop(keeperOrder{grace: k.spec.Grace, delay: askDelay, reason: "its agent was away for longer than --keep"})
+		case <-pauser.alarm:
+			pauser.followLease()
 		case <-ask:
 			sent = true
+			if pauser.isPaused() {
+				pauser.doom(kill, chance.upTo(maxDying))
+				continue
+			}
 			send(k.spec.StopSignal)
 			k.host.cluster.moments.pass(programAsked, k.host.name)
 		case <-deadline:
-			time.AfterFunc(k.host.cluster.chance.upTo(maxDying), kill)
+			pauser.doom(kill, chance.upTo(maxDying))
 		case code := <-exited:
 			status := keeper.Status{Started: true, Ended: true, Code: uint32(code), HostFault: reason != "", Ordered: asked && reason == ""}
 			if code > 128 {
@@ -248,9 +270,9 @@ func (k *rankKeeper) script() string {
 // act runs the program, and returns its exit code as a shell would.
 func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) int {
 	h := k.host
-	var update func(workload.Run)
 	p := workload.Process{
-		Host: h.name, Signals: signals, Getenv: k.getenv, ConnectAs: h.cluster.connectAs(),
+		Host: h.offer.Name, Signals: signals, Getenv: k.getenv, ConnectAs: k.connectAs(living), Report: k.report,
+		Awake: func() bool { return k.asleep.pass(living, nil) },
 		WriteFile: func(name, text string) {
 			k.writes.Add(1)
 			_ = h.files.write(name, []byte(text), false)
@@ -264,12 +286,6 @@ func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) 
 				return string(entry.data)
 			}
 			return ""
-		},
-		Report: func(run workload.Run) {
-			if update == nil {
-				update = h.cluster.record.AddRun(run)
-			}
-			update(run)
 		},
 	}
 	code, err := workload.Act(living, k.script(), k.withPeers(living, p))

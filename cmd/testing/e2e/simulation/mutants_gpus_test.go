@@ -5,7 +5,7 @@ var gpuMutants = []mutant{
 		"h.isDeviceOut(device)", "false",
 	}},
 	{"a restore returns a broken GPU", "gpu-out", "fsm/rules_log_restore.go", []string{
-		"s.keepGPUVerdicts(presentHosts)", "_ = presentHosts",
+		"s.keepGPUVerdicts(seen.pool.byName)", "",
 	}},
 	{"a late fault of a GPU returns no restart", "gpu-charge", "fsm/rules_failure_blame.go", []string{
 		"*restarts--", "",

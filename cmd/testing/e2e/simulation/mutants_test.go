@@ -30,7 +30,7 @@ type mutant struct {
 	edits []string
 }
 
-var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants, batchMutants, holdMutants, streamMutants, []mutant{
+var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants, batchMutants, holdMutants, streamMutants, pauseMutants, []mutant{
 	{"an order is executed after the lease", "fencing", "transport/client/lease.go", []string{
 		"return m.lease, m.client.now().Before(m.lease)", "return m.lease.Add(time.Hour), true",
 	}},
@@ -58,6 +58,9 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 	}},
 	{"a planned drain begins at once", "outcome", "fsm/rules_pool_drain.go", []string{
 		"q.GetByNs() != 0 &&", "false &&",
+	}},
+	{"a drain waits for no world", "outcome", "fsm/rules_pool_drain.go", []string{
+		"isDrain && !q.StopAll &&", "isDrain && false &&",
 	}},
 	{"a planned drain never begins", "devices", "fsm/rules_pool_drain.go", []string{
 		"s.armDrain(h)", "",

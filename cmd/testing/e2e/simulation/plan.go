@@ -41,6 +41,7 @@ const (
 	pullPlan   variant = "pulls"
 	batchPlan  variant = "batch"
 	holdPlan   variant = "holds"
+	cutPlan    variant = "cuts"
 
 	allocationPlan variant = "allocations"
 )
@@ -122,6 +123,7 @@ type setup struct {
 	hosts                                  []workload.Host
 	rules                                  uint32
 	secured, restores                      bool
+	keepFollowsJob                         bool // the agents were given no --keep
 	raftTimeout, networkDelay, diskLatency time.Duration
 	// orphanAfter is the setting "orphan"; 0 means that programs run on without a leader.
 	orphanAfter   time.Duration

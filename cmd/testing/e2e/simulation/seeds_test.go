@@ -21,7 +21,7 @@ import (
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
-	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or usual, greedy, gpus, pulls, holds or batch")
+	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or usual, greedy, gpus, pulls, holds, cuts or batch")
 	twice     = flag.Uint64("twice", 0, "run one in this many seeds twice, and compare the timelines")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
@@ -126,6 +126,11 @@ func plansOf(seed uint64, having string) (plans []plan) {
 	offer(newBatchPlan(seed), seed%4 == 0)
 	offer(newAllocationPlan(seed), seed%8 == 7)
 	offer(newHoldPlan(seed), seed%8 == 3)
+	cut := newCutPlan(seed)
+	offer(cut, seed%4 == 3)
+	if having != "" && slices.ContainsFunc(cut.Faults, func(f fault) bool { return f.Kind == having }) {
+		plans = append(plans, cut)
+	}
 	usual := newPlan(seed)
 	hasFault := slices.ContainsFunc(usual.Faults, func(f fault) bool { return strings.Contains(f.Kind, having) })
 	if hasFault || variant(having) == usualPlan {

@@ -32,6 +32,11 @@ const (
 	pullHung          workload.Situation = "a pull hung"
 	pullCanceled      workload.Situation = "a pull ended because no run needed it"
 	pullOrphaned      workload.Situation = "an agent ended in the middle of a pull"
+	runPaused         workload.Situation = "a keeper paused its program"
+	runResumed        workload.Situation = "a paused program went on"
+	pausedRunKilled   workload.Situation = "a paused program was killed"
+	pausePostponed    workload.Situation = "a program outlasted its wait while the servers were out"
+	nameTaken         workload.Situation = "a second machine took the name of a host"
 	faultHitAim       workload.Situation = "a fault struck during a recovery"
 )
 
@@ -40,7 +45,7 @@ var required = slices.Concat([]workload.Situation{
 	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, fileLost, programAdopted, exitAdopted,
 	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim, streamResumed,
 	pullHung, pullCanceled, pullOrphaned, requestOvertaken, suffixDeleted, directoryReused, startedWarm, nodeStopped,
-	callerOutlasted, callerLost,
+	callerOutlasted, callerLost, runPaused, runResumed, pausedRunKilled, pausePostponed, nameTaken,
 }, rulesSituations, workload.Situations)
 
 // Common situations, which only faults look for.
@@ -59,7 +64,7 @@ const (
 var aims = []workload.Situation{
 	leaderElected, serverStarted, snapshotInstalled, agentStarted, programAdopted, orderAccepted, orderAccepted, programStarted, programAsked,
 	uploadUnpacked,
-	workload.RestoreBegan, workload.HostLost, workload.WorldRestarting, workload.WorldPreempted,
+	runPaused, workload.RestoreBegan, workload.HostLost, workload.WorldRestarting, workload.WorldPreempted,
 }
 
 // moments tells faults of the situations that they wait for. The zero value is ready for use.

@@ -18,12 +18,12 @@ var example = regexp.MustCompile("(?s)```sh example\n(.*?)```")
 // The one machine stands in for three, and a long lease keeps slow emulation from losing its host.
 const (
 	setUpServer = "muster setup server --peers n1=127.0.0.1 -- --lease 10m --delivery-timeout 10m"
-	setUpHost   = "muster setup host -- --label partition=gpu --fence-gpus --slots 8"
+	setUpHost   = "muster setup host -- --label partition=gpu --slots 8"
 )
 
 var onOneMachine = strings.NewReplacer(
 	"muster setup server --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3", setUpServer,
-	"muster setup host -- --label partition=gpu --fence-gpus", setUpHost,
+	"muster setup host -- --label partition=gpu", setUpHost,
 	"do scp ", "do : scp ",
 	"do ssh ", "do : ssh ",
 )

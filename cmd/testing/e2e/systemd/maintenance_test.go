@@ -37,11 +37,12 @@ func TestMaintenance_AptWithNeedrestartStopsNoJob(t *testing.T) {
 	require.Equal(t, before, m.run(processes))
 	require.Equal(t, r.pid, r.output("echo $$"))
 
-	// The control: without the exemption, needrestart stops the job.
+	// The control: without the exemption, needrestart restarts the agent. The job outlives that too.
+	agent := m.agent("MainPID")
 	m.run("mv " + exemption + " /run; needrestart -l -r a; mv /run/muster.conf " + exemption)
-	m.run("test ! -e /proc/" + r.pid)
+	require.NotEqual(t, agent, m.agent("MainPID"))
 	m.await("muster status")
-	require.Contains(t, r.ended().GetText(), "agent")
+	m.requireAdopted(r)
 }
 
 // Upgrades of other packages restart these services, and a daily timer cleans the directories.

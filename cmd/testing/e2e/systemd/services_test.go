@@ -49,10 +49,23 @@ func TestAgent_CrashKeepsRanksAndLimits(t *testing.T) {
 	m.requireEnforced(ranks)
 }
 
-func TestAgent_RestartStopsRanks(t *testing.T) {
+func TestAgent_RestartKeepsRanksAndLimits(t *testing.T) {
+	m := installed(t)
+	agent, stays, ranks := m.agent("MainPID"), m.start("bob", ""), m.startLimited()
+	m.restartAgent()
+	require.NotEqual(t, agent, m.agent("MainPID"))
+	require.Contains(t, m.run("journalctl _PID="+agent), "exiting for a restart")
+
+	// The next agent may still be starting, or be replacing itself.
+	m.run("systemctl restart muster-host; systemctl reload muster-host; systemctl try-restart muster-host")
+	m.requireAdopted(stays)
+	m.requireEnforced(ranks)
+}
+
+func TestAgent_StopEndsRanks(t *testing.T) {
 	m := installed(t)
 	r := m.start("ann", "")
-	m.run("systemctl restart muster-host; test ! -e /proc/" + r.pid)
+	m.run("systemctl stop muster-host; test ! -e /proc/" + r.pid + "; muster hosts | grep -w left; systemctl start muster-host")
 	m.run(as("ann", "muster submit --wait --needs limits -- true"))
 }
 

@@ -91,3 +91,17 @@ func TestUnit_APowerCutIsNamed(t *testing.T) {
 	m.await("muster world wait --for ended cut")
 	require.Contains(t, m.run("muster explain cut"), "its machine was restarted")
 }
+
+func TestUnit_TheFreezerPausesARankWithoutALease(t *testing.T) {
+	m := installed(t)
+	m.run("muster cluster set lease=40s")
+	t.Cleanup(func() { m.run("muster cluster set lease=10m; systemctl restart muster-host") })
+	m.dropIn("RestartSec=1h") // the restart gives the host its new lease
+	r := m.start("ann", "--restart all")
+	m.killAgent()
+	m.await("grep -x 'frozen 1' " + r.group + "/cgroup.events")
+	m.run("kill -CONT " + r.pid + "; grep -x 'frozen 1' " + r.group + "/cgroup.events")
+	m.restartAgent()
+	require.Equal(t, r.pid, r.output("echo $$"))
+	require.Contains(t, m.run("muster explain "+r.world), "ranks were paused for")
+}

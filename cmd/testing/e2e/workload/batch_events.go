@@ -116,7 +116,7 @@ func (u *batchUser) drainDuringPull(j batchJob) {
 	if victim == nil || !awaitsImage(victim) {
 		return
 	}
-	drain := &musterv1.ScheduleHostRequest{Host: victim.Machine, State: musterv1.Scheduling_STATE_DRAINING}
+	drain := &musterv1.ScheduleHostRequest{Host: victim.Machine, State: musterv1.Scheduling_STATE_DRAINING, StopAll: true}
 	insist(u.cfg, j.name, u.admin.ScheduleHost, drain)
 	u.cfg.Record.Reach(DrainedDuringPull, j.name)
 	time.Sleep(time.Second)

@@ -14,11 +14,13 @@ import (
 // plannedReason tells a planned drain from others.
 const plannedReason = closedReason + ", as planned"
 
-// drain drains a host now, or plans that.
+// drain drains a host now, or plans that. Half of the drains that begin now wait for some worlds.
 func (u *owner) drain(host string) {
 	c := change{wish: toDrain, subject: host, grace: u.drawGrace()}
 	if u.percent(50) {
 		c.by = u.seconds(2, 10)
+	} else {
+		c.waits = u.percent(50)
 	}
 	u.changeHost(c)
 }
@@ -66,8 +68,15 @@ func (h *poolHistory) untilDeadline(span Span, by time.Duration) Span {
 
 // hasDrainBegun reports whether a drain of some hosts may have reached its deadline in a span.
 func (h *poolHistory) hasDrainBegun(hosts []string, span Span) bool {
-	return slices.ContainsFunc(h.drains(hosts, span), func(c change) bool { return c.From.Add(c.by - leeway).Before(span.To) })
+	return slices.ContainsFunc(h.drains(hosts, span), func(c change) bool { return c.mayHaveBegun(span) })
 }
+
+// hasFullDrainBegun is hasDrainBegun for the drains that may end a world for good.
+func (h *poolHistory) hasFullDrainBegun(hosts []string, span Span) bool {
+	return slices.ContainsFunc(h.drains(hosts, span), func(c change) bool { return !c.waits && c.mayHaveBegun(span) })
+}
+
+func (c change) mayHaveBegun(span Span) bool { return c.From.Add(c.by - leeway).Before(span.To) }
 
 // isDrained reports whether a drain has given a cause to stop a run in a span.
 func (h *poolHistory) isDrained(run Run, span Span) bool {
@@ -76,6 +85,9 @@ func (h *poolHistory) isDrained(run Run, span Span) bool {
 	maySave := !j.script.Quiet && (j.script.SaveEvery > 0 || wasUpdated)
 	if j.Restart != nil && maySave {
 		return len(h.drains(hosts, span)) > 0
+	}
+	if j.set == "" && !j.asksForRestarts() && !j.Preemptible && j.Elastic == nil {
+		return h.hasFullDrainBegun(hosts, span)
 	}
 	return h.hasDrainBegun(hosts, span)
 }

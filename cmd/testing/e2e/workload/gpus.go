@@ -41,6 +41,7 @@ func RunGPUFaults(cfg Config, report func(host string, news *musterv1.GPUNews), 
 	defer c.Close()
 	admin := c.Cluster()
 	submitGPUJobs(&cfg, d, admin)
+	defer releaseRestoredJobs(&cfg)()
 	var outages []gpuOutage
 	for _, i := range d.Perm(len(fatalXids)) {
 		running := awaitSoundGPUs(&cfg, admin, outages)

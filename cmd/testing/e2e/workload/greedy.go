@@ -147,7 +147,9 @@ func (d *duel) play(round string) {
 		insist(d.cfg, h.name, d.rival.UpsertWorld, &musterv1.UpsertWorldRequest{Spec: rival})
 	case byDrain:
 		isGiven = d.isVacant
-		insist(d.cfg, h.name, d.admin.ScheduleHost, &musterv1.ScheduleHostRequest{Host: d.host.Name, State: musterv1.Scheduling_STATE_DRAINING})
+		insist(d.cfg, h.name, d.admin.ScheduleHost, &musterv1.ScheduleHostRequest{
+			Host: d.host.Name, State: musterv1.Scheduling_STATE_DRAINING, StopAll: true,
+		})
 	}
 	if !d.await(time.Now(), granted+handover, func() bool { return !d.runs(h.name) && isGiven() }) {
 		d.cfg.Record.Failf(check, time.Now(), append(h.worlds, h.name, rival.World),

@@ -21,7 +21,7 @@ func (d *duel) cancelDuringDrain() {
 	}
 	time.Sleep(time.Second) // for the join
 	insist(d.cfg, saver.World, d.admin.ScheduleHost, &musterv1.ScheduleHostRequest{
-		Host: d.host.Name, State: musterv1.Scheduling_STATE_DRAINING, ProcTimeoutNs: int64(drainGrace),
+		Host: d.host.Name, State: musterv1.Scheduling_STATE_DRAINING, StopAll: true, ProcTimeoutNs: int64(drainGrace),
 	})
 	time.Sleep(d.seconds(0, 3))
 	insist(d.cfg, canceled.World, d.admin.Stop, &musterv1.StopRequest{Worlds: []string{canceled.World}, ProcTimeoutNs: int64(time.Second)})

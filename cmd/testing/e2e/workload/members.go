@@ -162,6 +162,19 @@ func (a *members) settle(ctx context.Context) {
 // incarnation of the earlier agent, that outage never ends.
 const StateLost = "an agent crashes and loses its state"
 
+// NameTaken is the Fault of an outage in which a second machine takes the name of a host. It lasts
+// until the first one is off.
+const NameTaken = "another machine takes over the name of a host"
+
+// ServerStopped is the Fault of an outage that begins with a stop in good order.
+const ServerStopped = "a server is stopped"
+
+// LastLeaderOff is the Fault of an outage before which the leader has extended all leases.
+const LastLeaderOff = "the last leader is stopped, and its machine turned off"
+
+// AgentCrashes is the Fault of an outage in which the keepers of a host have no agent.
+const AgentCrashes = "an agent crashes"
+
 // The Faults of outages in which a host must go on reporting.
 const (
 	DiskFull     = "a host's disk is full"

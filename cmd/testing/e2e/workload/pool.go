@@ -85,8 +85,14 @@ func (u *owner) changeHost(c change) {
 	if c.wish != toOpen {
 		request.State, request.Reason = musterv1.Scheduling_STATE_CORDONED, closedReason
 	}
+	request.IsOff = c.wish == toSayOff
 	if c.wish == toDrain {
 		request.State = musterv1.Scheduling_STATE_DRAINING
+		if u.rules.mayBePrevious(time.Now()) { // those rules refuse StopAll, and their drains never wait
+			c.waits = false
+		} else {
+			request.StopAll = !c.waits
+		}
 	}
 	if c.by > 0 {
 		request.Reason = plannedReason
@@ -103,6 +109,17 @@ func (u *owner) reopen(s sighting) (found bool) {
 		}
 	}
 	return found
+}
+
+// declareOff ends the waits for the lost hosts whose machines are off.
+func (u *owner) declareOff(s sighting) {
+	for _, host := range s.hosts {
+		isLost := host.Health == musterv1.Health_HEALTH_EXPIRED || host.Health == musterv1.Health_HEALTH_CONNECTION_FAILURE
+		if isLost && u.cfg.IsOff != nil && u.cfg.IsOff(host.Name) {
+			u.schedule(host.Name, toSayOff)
+			u.record.Reach(DeclaredOff, host.Name)
+		}
+	}
 }
 
 // race gives the scheduler a reason to plan, and at the same time takes away what it plans with. So

@@ -15,6 +15,8 @@ type Check string
 const (
 	Linearizable Check = "linearizable" // operations take effect once, between call and answer
 	Once         Check = "once"         // no order runs twice
+	OneWriter    Check = "one-writer"   // no rank has two runs that are not paused
+	ShortCut     Check = "short-cut"    // no run is ended by a cut that is shorter than its wait
 	Fencing      Check = "fencing"      // no order runs after the cluster has given its rank away
 	Devices      Check = "devices"      // no device or slot has two live holders
 	TakenEarly   Check = "taken-early"  // no world gets the devices of a rank that runs
@@ -56,6 +58,8 @@ type Outage struct {
 	Machine string
 	// Fault names its kind.
 	Fault string
+	// Server says which servers it has struck, if Machine is empty and BeginServerOutage was told.
+	Server string
 }
 
 // Note is a line of the timeline. Subject is a world or a machine; empty for the whole cluster.
@@ -78,6 +82,7 @@ type Record struct {
 	outages    []Outage
 	restores   []Span
 	runs       []Run
+	restarts   []change // that users have asked for
 }
 
 // NewRecord returns an empty record that begins now.
@@ -132,10 +137,19 @@ func (r *Record) Reached() map[Situation]int {
 // BeginOutage is called just before a fault strikes. Its result is called when the fault has been
 // mended, which may be never.
 func (r *Record) BeginOutage(machine, fault string) (end func()) {
+	return r.beginOutage(Outage{Span: Span{From: time.Now()}, Machine: machine, Fault: fault})
+}
+
+// BeginServerOutage is BeginOutage for a fault of some servers.
+func (r *Record) BeginServerOutage(server, fault string) (end func()) {
+	return r.beginOutage(Outage{Span: Span{From: time.Now()}, Fault: fault, Server: server})
+}
+
+func (r *Record) beginOutage(o Outage) (end func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	i := len(r.outages)
-	r.outages = append(r.outages, Outage{Span{From: time.Now()}, machine, fault})
+	r.outages = append(r.outages, o)
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

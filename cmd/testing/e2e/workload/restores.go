@@ -3,8 +3,10 @@ package workload
 import (
 	"bytes"
 	"context"
+	"sync"
 	"time"
 
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
@@ -42,6 +44,30 @@ func (a *operations) restoreSometimes(ctx context.Context) {
 		if end(); err == nil {
 			a.cfg.Record.Reach(RestoreSucceeded, "")
 		}
+	}
+}
+
+// releaseRestoredJobs acts the operator who releases what restores hold, until stop is called. It
+// repeats the request, since a job can be held long after the restore, when its host returns.
+func releaseRestoredJobs(cfg *Config) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	cl, random := cfg.Connect("releaser"), cfg.random(111)
+	all := &musterv1.DeferRequest_ReleaseRestored_{ReleaseRestored: &musterv1.DeferRequest_ReleaseRestored{}}
+	var releasing sync.WaitGroup
+	releasing.Go(func() {
+		for idle(ctx, random, time.Second, 5*time.Second) {
+			if len(cfg.Record.allRestores()) == 0 {
+				continue
+			}
+			call, cancel := context.WithTimeout(ctx, requestTime)
+			_, _ = cl.Cluster().Defer(call, &musterv1.DeferRequest{Change: all}) // faults and older rules prevent it
+			cancel()
+		}
+	})
+	return func() {
+		cancel()
+		releasing.Wait()
+		cl.Close()
 	}
 }
 

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,7 +12,9 @@ import (
 // Run is one process that has run as a rank, as it has seen itself.
 type Run struct {
 	Span
-	Host        string
+	Host string
+	// Machine is empty unless the run is on a second machine that has taken the name Host.
+	Machine     string
 	World       string
 	Generation  uint64
 	Rank        uint32
@@ -30,7 +33,48 @@ type Run struct {
 	// Signaled is when it first got the signal to stop; zero if it got none.
 	Signaled time.Time
 	End      End
+	Kept
 }
+
+// Kept is what the keeper of a run knows of it. It is empty for real processes.
+type Kept struct {
+	// Pausing is what its order says, and Wait the time from the end of the lease.
+	Pausing Pausing
+	Wait    time.Duration
+	// Pauses has no end for a pause in which the run was killed.
+	Pauses []Span
+	// Doomed is when it got SIGKILL. It then does nothing more, but may still hold its devices.
+	Doomed time.Time
+}
+
+// Pausing says when a run is paused. It is empty for a run of rules that knew no pauses.
+type Pausing string
+
+// The kinds of Pausing.
+const (
+	PausesAfterWait     Pausing = "after its wait"
+	PausesIfUnconfirmed Pausing = "if the cluster has not learned of its start"
+)
+
+// endsPaused reports whether the last pause of the run has not ended.
+func (k Kept) endsPaused() bool { return len(k.Pauses) > 0 && k.Pauses[len(k.Pauses)-1].To.IsZero() }
+
+// lastAct returns the time after which a run has done nothing; zero if it has not ended.
+func (r Run) lastAct() time.Time { return cmp.Or(r.Doomed, r.To) }
+
+// awake returns the spans in which a run could act.
+func (r Run) awake() (spans []Span) {
+	from := r.From
+	for _, pause := range r.Pauses {
+		spans, from = append(spans, Span{from, pause.From}), pause.To
+	}
+	if r.endsPaused() {
+		return spans
+	}
+	return append(spans, Span{from, r.lastAct()})
+}
+
+func sameMachine(a, b Run) bool { return a.Host == b.Host && a.Machine == b.Machine }
 
 // End is how a run has ended; empty while it runs.
 type End string
@@ -64,7 +108,7 @@ func NewRun(host string, getenv func(name string) string) Run {
 }
 
 func (r Run) String() string {
-	return fmt.Sprintf("%s/%d (generation %d, attempt %d, incarnation %d) on %s", r.World, r.Rank, r.Generation, r.Attempt, r.Incarnation, r.Host)
+	return fmt.Sprintf("%s/%d (generation %d, attempt %d, incarnation %d) on %s", r.World, r.Rank, r.Generation, r.Attempt, r.Incarnation, cmp.Or(r.Machine, r.Host))
 }
 
 // AddRun adds a run that has begun. Its result replaces the run with a later state of it.

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -20,7 +21,8 @@ func (h *poolHistory) checkRuns(runs []Run) {
 		h.checkGivenAway(run)
 		h.checkSize(run)
 		h.checkSignal(run, runs)
-		h.checkKill(run)
+		h.checkCut(run, runs)
+		h.checkKill(run, runs)
 	}
 }
 
@@ -35,7 +37,7 @@ func sameRank(a, b Run) bool { return a.Generation == b.Generation && a.Rank == 
 func (h *poolHistory) checkOnce(earlier, run Run) {
 	life := h.lifeUntil(run.World, run.From)
 	switch {
-	case earlier.World == run.World && earlier.Rank == run.Rank && earlier.Host == run.Host && earlier.Overlaps(run.Span):
+	case earlier.World == run.World && earlier.Rank == run.Rank && sameMachine(earlier, run) && earlier.Overlaps(run.Span):
 		h.failRun(Once, run.From, run, earlier, "%v starts while %v runs", run, earlier)
 	case !sameRank(earlier, run) || h.record.restoredDuring(life):
 	case earlier.Incarnation == run.Incarnation:
@@ -91,7 +93,7 @@ func shareOne(a, b []string) bool {
 // checkShared checks that two live runs have a device in common only as ranks of a place that see
 // all its devices.
 func (h *poolHistory) checkShared(earlier, run Run) {
-	if earlier.Host != run.Host || !earlier.Overlaps(run.Span) || !shareOne(h.heldDevices(earlier), h.heldDevices(run)) {
+	if !sameMachine(earlier, run) || !earlier.Overlaps(run.Span) || !shareOne(h.heldDevices(earlier), h.heldDevices(run)) {
 		return
 	}
 	samePlace := earlier.Generation == run.Generation && earlier.FirstRank == run.FirstRank && slices.Equal(earlier.Devices, run.Devices)
@@ -100,10 +102,41 @@ func (h *poolHistory) checkShared(earlier, run Run) {
 	}
 }
 
+// getsNoGrace reports whether a run was killed that must not save its state.
+func (h *poolHistory) getsNoGrace(run Run) bool {
+	return run.End == Killed && (run.endsPaused() || h.mayHaveSuccessor(run))
+}
+
+// isStoppedTwice reports whether a run was killed by a stop of its world, while it ended for a
+// restart on the same host. Its successor may then start elsewhere.
+func (h *poolHistory) isStoppedTwice(run Run, runs []Run) bool {
+	began := cmp.Or(run.Signaled, run.lastAct()) // the kill can overtake the signal
+	if len(h.asked(run.World, h.lately(began, 0), toRestart)) == 0 {
+		return false
+	}
+	killed := Span{run.lastAct(), run.lastAct()}
+	run.Signaled = killed.To
+	return h.hasCauseBesideFaults(run, runs, killed) || h.disturbed(h.lately(killed.To, 0), h.hostsOfPeers(run, runs)...)
+}
+
+// mayHaveSuccessor reports whether the cluster may have given a killed run up without hearing of
+// its end: because it had not learned of its start, or because its host was silent.
+func (h *poolHistory) mayHaveSuccessor(run Run) bool {
+	killed := run.lastAct()
+	lately := h.lately(killed, 0)
+	wasSilent := h.record.restoredDuring(lately) || (h.mayRunAgain(run.World, killed) && h.disturbed(lately, run.Host))
+	if run.Pausing == "" && h.stall == 0 { // real processes do not know their Pausing
+		// The newest rules also kill an older run. The users learn of those rules a little later.
+		return wasSilent && !h.rules.mayBePrevious(killed.Add(ownerPatience+leeway))
+	}
+	isStartUnheard := run.From.After(lately.From) && h.disturbed(Span{run.From, run.From}, run.Host, "")
+	return wasSilent || isStartUnheard || killed.Sub(run.From) < leeway+h.stall
+}
+
 // checkKill checks that a program is killed only by a fault of its host, or at the end of the
 // shortest grace period that a user has given it.
-func (h *poolHistory) checkKill(run Run) {
-	if run.End != Killed {
+func (h *poolHistory) checkKill(run Run, runs []Run) {
+	if run.End != Killed || h.getsNoGrace(run) || h.isStoppedTwice(run, runs) {
 		return
 	}
 	grace, life := time.Duration(h.jobs[run.World].Timeouts.ProcTimeoutNs), h.lifeUntil(run.World, run.To)

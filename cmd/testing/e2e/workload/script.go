@@ -71,6 +71,8 @@ type Process struct {
 	ConnectAs func(machine, token string) *client.Client
 	// Begins holds the first step back until it is ready. It may be nil.
 	Begins <-chan time.Time
+	// Awake returns when the program is not paused, or else false when it is killed. It may be nil.
+	Awake func() bool
 	// Report gets the run when it begins, and after each change. It may miss the end of a process
 	// that is killed.
 	Report func(Run)
@@ -142,20 +144,32 @@ func (a *acting) steps(ctx context.Context) End {
 	return Completed
 }
 
+// onceAwake waits for the end of a pause, and returns end unless the program is killed first. Its
+// timers run on meanwhile, as those of a real process do.
+func (a *acting) onceAwake(end End) End {
+	if a.Awake != nil && !a.Awake() {
+		return Killed
+	}
+	return end
+}
+
 // wait returns how the program has ended, or an empty End when done is ready first.
 func (a *acting) wait(ctx context.Context, done <-chan time.Time) End {
 	var lingered <-chan time.Time
 	for {
 		select {
 		case <-done:
-			return ""
+			return a.onceAwake("")
 		case <-lingered:
-			return Stopped
+			return a.onceAwake(Stopped)
 		case <-ctx.Done():
 			return Killed
 		case signal := <-a.Signals:
 			if signal != syscall.SIGTERM || !a.run.Signaled.IsZero() {
 				continue
+			}
+			if a.onceAwake("") == Killed {
+				return Killed
 			}
 			a.run.Signaled = time.Now()
 			a.Report(a.run)

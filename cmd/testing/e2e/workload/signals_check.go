@@ -10,20 +10,48 @@ import (
 // time in which an agent reconnects after a fault.
 const reactionTime = 10 * time.Second
 
-// checkSignal checks that a program is asked to end only shortly after a cause.
+// checkSignal checks that a program is asked to end, or killed, only shortly after a cause.
 func (h *poolHistory) checkSignal(run Run, runs []Run) {
+	if h.getsNoGrace(run) { // checkKill reports any other kill without a signal
+		run = run.withKillAsSignal()
+	}
 	if run.Signaled.IsZero() {
 		return
 	}
-	near := h.lately(run.Signaled, time.Duration(h.jobs[run.World].FinishWithinNs))
-	if h.wasStoppedAs(run, runs, "evicted: unhealthy", "it gives up its hosts") {
-		near = h.lifeUntil(run.World, run.Signaled) // the world has not recovered from its cause
-	}
-	hasCause := h.hasCause(run, runs, near) || h.jobHasCause(run, runs, near) ||
-		h.shrinksAtStart(run, runs, near) || h.meetsNewAgent(run, runs, near)
-	if !hasCause && !h.isOutOfTime(run) && !h.followsPolicy(run, runs) {
+	near := h.spanOfCause(run, runs)
+	if !h.disturbed(near, h.hostsOfPeers(run, runs)...) && !h.hasCauseBesideFaults(run, runs, near) {
 		h.failRun(Outcome, run.Signaled, run, run, "%v is asked to end without a cause since %s", run, h.record.Since(near.From))
 	}
+}
+
+// withKillAsSignal returns a run whose Signaled is when it was first told to end in any way.
+func (r Run) withKillAsSignal() Run {
+	if r.End == Killed && r.Signaled.IsZero() {
+		r.Signaled = r.lastAct()
+	}
+	return r
+}
+
+// spanOfCause returns the span that has the cause of the signal of a run.
+func (h *poolHistory) spanOfCause(run Run, runs []Run) Span {
+	if h.wasStoppedAs(run, runs, "evicted: unhealthy", "it gives up its hosts") {
+		return h.lifeUntil(run.World, run.Signaled) // the world has not recovered from its cause
+	}
+	return h.lately(run.Signaled, time.Duration(h.jobs[run.World].FinishWithinNs))
+}
+
+// hasCauseBesideFaults reports whether more than the outage of a host explains the signal of a run.
+func (h *poolHistory) hasCauseBesideFaults(run Run, runs []Run, span Span) bool {
+	return h.hasCause(run, runs, span) || h.jobHasCause(run, runs, span) || h.shrinksAtStart(run, runs, span) ||
+		h.meetsNewAgent(run, runs, span) || h.isOutOfTime(run) || h.followsPolicy(run, runs)
+}
+
+// hostsOfPeers returns the hosts whose loss may end a run. Roles depend on each other.
+func (h *poolHistory) hostsOfPeers(run Run, runs []Run) []string {
+	if run.Job != "" && h.jobs[run.World].role != taskRole {
+		return slices.Concat(h.placed[run.Generation], h.hostsOfJob(run.Job, runs))
+	}
+	return h.placed[run.Generation]
 }
 
 // lately returns the span that has the cause of a signal, if the cluster waits for some time after
@@ -39,9 +67,10 @@ func (h *poolHistory) lately(signaled time.Time, wait time.Duration) Span {
 	return near
 }
 
-// hasCause reports whether a user, a fault or a program has given a cause to stop a run in a span.
+// hasCause reports whether a user, a restore or a program has given a cause to stop a run in a
+// span.
 func (h *poolHistory) hasCause(run Run, runs []Run, span Span) bool {
-	j, hosts := h.jobs[run.World], h.placed[run.Generation]
+	j := h.jobs[run.World]
 	failed := func(other Run) bool {
 		switch {
 		case other.Generation != run.Generation:
@@ -53,7 +82,7 @@ func (h *poolHistory) hasCause(run Run, runs []Run, span Span) bool {
 		return other.End == Completed && j.FinishWithinNs != 0 && other.To.Before(span.To) && (other.To.After(span.From) || j.restartsRanksAlone())
 	}
 	return len(h.asked(run.World, span, toStop, toRestart, toUpdate, toRequeue)) > 0 || h.isDrained(run, span) ||
-		h.disturbed(span, hosts...) || slices.ContainsFunc(runs, failed)
+		h.disturbed(span) || slices.ContainsFunc(runs, failed)
 }
 
 // jobHasCause is hasCause for the job of a run. Roles depend on each other, and tasks do not.
@@ -66,7 +95,7 @@ func (h *poolHistory) jobHasCause(run Run, runs []Run, span Span) bool {
 		return other.Job == run.Job && decides && Span{other.To, other.To}.Overlaps(widened(span, 0, leeway))
 	}
 	return len(h.asked(run.Job, span, toStop, toScale, toRestart)) > 0 ||
-		h.jobs[run.World].role != taskRole && (slices.ContainsFunc(runs, ended) || h.jobLostHost(run.Job, runs, span))
+		h.jobs[run.World].role != taskRole && (slices.ContainsFunc(runs, ended) || h.hasDrainBegun(h.hostsOfJob(run.Job, runs), span))
 }
 
 // jobLostHost reports whether a fault or a drain has struck a host of a job in a span.
@@ -104,16 +133,23 @@ func (h *poolHistory) shrinksAtStart(run Run, runs []Run, span Span) bool {
 // lease ran into a span. The next agent must await the end of that lease unless the leader has seen
 // its predecessor go. Its join then ends the ranks of that host, which is a cause for their peers.
 func (h *poolHistory) meetsNewAgent(run Run, runs []Run, span Span) bool {
-	hostsOfPeers := h.placed[run.Generation]
-	if run.Job != "" && h.jobs[run.World].role != taskRole {
-		hostsOfPeers = h.hostsOfJob(run.Job, runs)
-	}
+	hostsOfPeers := h.hostsOfPeers(run, runs)
 	return slices.ContainsFunc(h.record.Outages(), func(o Outage) bool {
 		forgetsRun := o.Machine == run.Host && !o.From.Before(run.From)
 		forgetsPeers := o.Machine != run.Host && slices.Contains(hostsOfPeers, o.Machine)
-		lastLease := Span{o.From, o.From.Add(h.lease)}
-		return o.Fault == StateLost && (forgetsRun || forgetsPeers) && lastLease.Overlaps(span)
+		return o.Fault == StateLost && (forgetsRun || forgetsPeers) && h.leaseFrom(o.From).Overlaps(span)
 	})
+}
+
+// leaseFrom returns the longest span of a lease. It does not run during a fault of the servers.
+func (h *poolHistory) leaseFrom(report time.Time) Span {
+	lease := Span{report, report.Add(h.lease)}
+	for _, o := range h.record.Outages() {
+		if o.Machine == "" && o.Overlaps(lease) && o.To.Add(h.lease).After(lease.To) {
+			lease.To = o.To.Add(h.lease)
+		}
+	}
+	return lease
 }
 
 // isOutOfTime reports whether the world of a run may have reached a time limit at its signal.

@@ -5,7 +5,7 @@ var Situations = []Situation{
 	OutcomeUnknown, RequestRepeated, RestoreBegan, RestoreSucceeded, WatchRestored,
 	HostLost, WorldRestarting, WorldPreempted, MemberExpired, MemberRejoined,
 	WorldCompleted, OutOfRestarts, HangDetected, KilledAfterGrace, PreemptedResumed, TimeLimitReached,
-	RankRanTwice, WaitedForDevices, DrainMovedWorld, LostHostReplaced, UpdateRestarted,
+	SucceededInPause, DeclaredOff, WaitedForDevices, DrainMovedWorld, LostHostReplaced, UpdateRestarted,
 	UploadRan, UploadRanElsewhere, JobCompleted, JobRestarted, ArrayCompleted,
 	WorldShrank, WorldGrew, RegistryOutlasted,
 	WorldRequeued, RanOnWholeHosts, RanOnNamedHosts, PlannedDrainStopped,

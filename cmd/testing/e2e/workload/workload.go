@@ -30,6 +30,13 @@ type Config struct {
 	Stall time.Duration
 	// CollectRuns brings the runs of the record up to date before the checks. It may be nil.
 	CollectRuns func()
+	// Cuts are the Faults that only keep a host from reporting, and harm none of its programs.
+	Cuts []string
+	// Keep is the --keep of the agents; 0 unless they were given one.
+	Keep time.Duration
+	// IsOff reports whether an operator knows that the machine of a host is off for good. It may be
+	// nil.
+	IsOff func(host string) bool
 	// Restores lets users restore states that they have saved.
 	Restores bool
 	// Uploads gives some worlds an upload. Their programs need Process.ReadFile.
@@ -82,6 +89,8 @@ type Workload struct {
 	admin  *owner
 	stop   context.CancelFunc
 	acting sync.WaitGroup
+	// stopReleases is nil without Config.Restores.
+	stopReleases func()
 }
 
 // Start starts the users. The caller must call Finish.
@@ -89,6 +98,9 @@ func Start(cfg Config) *Workload {
 	ctx, stop := context.WithCancel(context.Background())
 	w := &Workload{cfg: &cfg, stop: stop}
 	w.actors, w.admin = actors(&cfg)
+	if cfg.Restores {
+		w.stopReleases = releaseRestoredJobs(&cfg)
+	}
 	for _, a := range w.actors {
 		w.acting.Go(func() { a.act(ctx) })
 	}
@@ -122,9 +134,10 @@ func (w *Workload) Restart(world string) {
 }
 
 // Finish is called when the last fault has ended. It gives the cluster some time to make progress,
-// ends all worlds, and adds the violations to the record.
+// ends all worlds, and adds the violations to the record. That time begins when all waits for the
+// runs of replaced agents are over.
 func (w *Workload) Finish(within time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+	ctx, cancel := context.WithTimeout(context.Background(), within+w.admin.waitForReplacedAgents())
 	defer cancel()
 	w.stop()
 	w.acting.Wait()
@@ -133,6 +146,9 @@ func (w *Workload) Finish(within time.Duration) {
 		settling.Go(func() { a.settle(ctx) })
 	}
 	settling.Wait()
+	if w.stopReleases != nil {
+		w.stopReleases()
+	}
 	if w.cfg.CollectRuns != nil {
 		w.cfg.CollectRuns()
 	}

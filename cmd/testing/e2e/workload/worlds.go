@@ -60,6 +60,7 @@ func newOwners(cfg *Config, events *watchers) *owners {
 func newPoolHistory(cfg *Config, events *watchers) *poolHistory {
 	return &poolHistory{
 		record: cfg.Record, events: events, hosts: cfg.Hosts, lease: cfg.Lease, stall: cfg.Stall, rules: &rulesHistory{},
+		cuts: cfg.Cuts, keep: cfg.Keep,
 		jobs: map[string]job{}, placed: map[uint64][]string{},
 	}
 }
@@ -124,6 +125,7 @@ func (h *poolHistory) noteChange(c change, err error) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.changes = append(h.changes, c)
+		h.record.noteRestart(c)
 	}
 }
 

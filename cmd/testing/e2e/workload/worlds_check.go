@@ -51,7 +51,7 @@ func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Ch
 	case musterv1.Status_STATUS_FAILED:
 		return h.judgeFailure(w, failures, life)
 	case musterv1.Status_STATUS_STOPPED:
-		if len(h.asked(w.World, life, toStop)) == 0 && (j.Restart != nil || !h.hasDrainBegun(hosts, life)) {
+		if len(h.asked(w.World, life, toStop)) == 0 && (j.Restart != nil || !h.hasFullDrainBegun(hosts, life)) {
 			return Outcome, "has stopped, but nobody has asked for that"
 		}
 	case musterv1.Status_STATUS_STOPPING:

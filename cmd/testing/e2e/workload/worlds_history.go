@@ -17,6 +17,8 @@ type poolHistory struct {
 	lease  time.Duration
 	stall  time.Duration
 	rules  *rulesHistory
+	cuts   []string // see Config
+	keep   time.Duration
 
 	mu        sync.Mutex
 	jobs      map[string]job // by name
@@ -47,6 +49,8 @@ type change struct {
 	generation uint64
 	// grace is that of a stop or a drain; 0 if the worlds keep their own.
 	grace time.Duration
+	// waits is true for a drain that stops only the worlds with a restart policy.
+	waits bool
 	// by is the time from the request of a planned drain to its deadline.
 	by        time.Duration
 	timeLimit time.Duration
@@ -69,6 +73,7 @@ const (
 	toCordon    wish = "cordon"
 	toDrain     wish = "drain"
 	toOpen      wish = "uncordon"
+	toSayOff    wish = "declare off"
 	toLimitTeam wish = "limit team"
 )
 

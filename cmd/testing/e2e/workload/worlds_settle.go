@@ -28,6 +28,7 @@ func (o *owners) settle(ctx context.Context) {
 	o.await(ctx, func(s sighting) map[string]string {
 		late, done := o.progress(s, o.record.Runs())
 		admin.stopAll(done)
+		admin.declareOff(s)
 		if admin.reopen(s) {
 			late[""] = "hosts are still closed"
 		}
@@ -86,14 +87,17 @@ func (h *poolHistory) progress(s sighting, runs []Run) (late map[string]string, 
 		j := h.jobs[w.World]
 		size := max(j.size(), w.Wanted) // more if it is elastic
 		running, completed, lost := countRanks(s, w, runs)
-		// Muster does not replace a lost host while the other ranks make steps, and lets no such
-		// world give way.
+		// Muster does not replace a lost host while the other ranks make steps, unless its ranks are
+		// paused. It lets no such world give way.
 		makesSteps := running > 0 && !j.script.Quiet
 		if makesSteps && w.Condition.Status == musterv1.Status_STATUS_PENDING {
 			busy++
 		}
+		keepsLostRanks := makesSteps && !j.restartsRanksAlone() && !slices.ContainsFunc(runs, func(r Run) bool {
+			return r.Generation == w.Generation && r.Attempt == w.Attempt && r.Pausing == PausesAfterWait
+		})
 		switch fits := h.fits(s, w, running+completed > 0); {
-		case running > 0 && running+completed == size, makesSteps && !j.restartsRanksAlone() && running+completed+lost == size:
+		case running > 0 && running+completed == size, keepsLostRanks && running+completed+lost == size:
 			done = append(done, w)
 		case j.writtenOff:
 			done = append(done, w)

@@ -14,7 +14,8 @@ const (
 	KilledAfterGrace    Situation = "a program was killed after its grace"
 	PreemptedResumed    Situation = "a preempted world resumed"
 	TimeLimitReached    Situation = "a time limit ended a world"
-	RankRanTwice        Situation = "a rank ran on two hosts at once"
+	SucceededInPause    Situation = "a rank started elsewhere while its earlier run was paused"
+	DeclaredOff         Situation = "an operator said that a machine is off"
 	WaitedForDevices    Situation = "a run waited for the devices of an older one"
 	DrainMovedWorld     Situation = "a drain moved a world"
 	LostHostReplaced    Situation = "a world went on after it had lost a host"
@@ -77,8 +78,8 @@ func (h *poolHistory) countSituations() {
 		count(WorldShrank, run.World, run.Generation, slices.ContainsFunc(runs, func(other Run) bool {
 			return other.Generation == run.Generation && other.Attempt < run.Attempt && other.Size > run.Size
 		}))
-		count(RankRanTwice, run.World, run.Generation, slices.ContainsFunc(runs, func(other Run) bool {
-			return sameRank(run, other) && run.Host != other.Host && run.Overlaps(other.Span)
+		count(SucceededInPause, run.World, run.Generation, slices.ContainsFunc(runs, func(other Run) bool {
+			return sameRank(run, other) && other.endsPaused() && other.From.Before(run.From) && run.Overlaps(other.Span)
 		}))
 	}
 }

@@ -105,12 +105,12 @@ func (s *poolStory) shrinkAtStart(host, reason string) {
 const hostHasGone = "a host has gone before it started its ranks"
 
 func (s *poolStory) strike(host string, from, to float64) {
-	s.record.outages = append(s.record.outages, Outage{Span{second(from), second(to)}, host, "fault"})
+	s.record.outages = append(s.record.outages, Outage{Span: Span{second(from), second(to)}, Machine: host, Fault: "fault"})
 }
 
 // loseStateOfOtherHost replaces the agent of h2 at 29 s, and stops job-1 on h1 later.
 func (s *poolStory) loseStateOfOtherHost(signaledAt float64) {
-	s.record.outages = []Outage{{Span{second(29), second(30)}, "h2", StateLost}}
+	s.record.outages = []Outage{{Span: Span{second(29), second(30)}, Machine: "h2", Fault: StateLost}}
 	s.first.Signaled = second(signaledAt)
 }
 
@@ -240,7 +240,7 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.first.Signaled = second(42)
 		}, func(s *poolStory) { s.record.outages[0].Fault = StateLost }},
 		{Outcome, "without a cause", func(s *poolStory) {
-			s.record.outages = []Outage{{Span{second(29), second(30)}, "h1", StateLost}}
+			s.record.outages = []Outage{{Span: Span{second(29), second(30)}, Machine: "h1", Fault: StateLost}}
 			s.first.Signaled = second(50)
 		}, func(s *poolStory) { s.first.Signaled = second(48) }},
 		{Outcome, "without a cause", func(s *poolStory) { s.loseStateOfOtherHost(42) }, func(s *poolStory) { s.notePlaced(1, "h2") }},

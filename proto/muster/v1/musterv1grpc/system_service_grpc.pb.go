@@ -92,7 +92,7 @@ type SystemServiceClient interface {
 	// Hosts reads the hosts of the pool page by page. It is linearizable unless a stale read is
 	// requested.
 	Hosts(ctx context.Context, in *v1.HostsRequest, opts ...grpc.CallOption) (*v1.HostsResponse, error)
-	// ScheduleHost cordons, drains or opens a host.
+	// ScheduleHost cordons, drains, opens or removes a host.
 	ScheduleHost(ctx context.Context, in *v1.ScheduleHostRequest, opts ...grpc.CallOption) (*v1.ScheduleHostResponse, error)
 	// Explain explains the status of a world or a rank, and what happens next.
 	Explain(ctx context.Context, in *v1.ExplainRequest, opts ...grpc.CallOption) (*v1.ExplainResponse, error)
@@ -436,7 +436,7 @@ type SystemServiceServer interface {
 	// Hosts reads the hosts of the pool page by page. It is linearizable unless a stale read is
 	// requested.
 	Hosts(context.Context, *v1.HostsRequest) (*v1.HostsResponse, error)
-	// ScheduleHost cordons, drains or opens a host.
+	// ScheduleHost cordons, drains, opens or removes a host.
 	ScheduleHost(context.Context, *v1.ScheduleHostRequest) (*v1.ScheduleHostResponse, error)
 	// Explain explains the status of a world or a rank, and what happens next.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.ExplainResponse, error)

@@ -1,4 +1,4 @@
-# A requeued job keeps its number, and starts its file anew. A crash is no reason for that.
+# A requeued job keeps its number, and starts its file anew if asked. A crash is no reason for that.
 cat >job.sh <<'END'
 #!/bin/bash
 echo "$SLURM_JOB_ID restart=${SLURM_RESTART_COUNT-unset}" | tee -a runs
@@ -13,7 +13,7 @@ srun printenv SLURM_RESTART_COUNT
 END
 sbatch -QW --requeue -o /dev/null --wrap 'echo "a crash runs once" >>crashes; exit 1' &
 sbatch -QW --no-requeue -o refused --wrap 'scontrol requeue $SLURM_JOB_ID 2>/dev/null || echo "--no-requeue refuses"' &
-id=$(sbatch --parsable -o out job.sh)
+id=$(sbatch --parsable --open-mode=truncate -o out job.sh)
 wait
 await lines runs 3
 await_end "$id"
