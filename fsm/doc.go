@@ -223,6 +223,9 @@
 //	rules_access_unix_logins.go        group rules; the users for whom hosts vouch
 //	rules_access_unix_bars.go          an ended identity bars its Unix user
 //	rules_access_secrets.go            the secret, encrypted variables, private worlds
+//	rules_access_personal.go           who may read the output and the program of a job
+//	rules_access_wording.go            where stored sentences quote a program
+//	rules_access_accounts.go           the user IDs of owners without a Unix user
 //	rules_access_private_labels.go     the labels that a private world hides
 //	rules_access_environment_space.go  the bound on stored scripts and environments
 //	rules_access_table_shares.go       the share of each team in the state's tables
@@ -283,7 +286,10 @@
 //	view_output.go              which host has a run's output; when logs may go
 //	view_access.go              reads of credentials, ciphertexts and uploads
 //	view_unix_logins.go         the tokens of Unix logins; lists of rules and bars
+//	view_reader.go              how an answer is adapted to its caller
 //	view_private.go             how answers conceal private worlds
+//	view_personal.go            how answers conceal personal jobs, and mask credentials
+//	view_variables.go           which variables of a program are stored encrypted
 //	view_visibility.go          what a team sees of the jobs of other teams
 //	view_pool.go                what the leader's scheduler and queue read
 //	view_queue.go               who has the GPUs, and the jobs that wait outside the queue

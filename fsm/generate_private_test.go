@@ -35,7 +35,8 @@ func TestGenerator_PrivateWorldsAreNotQuoted(t *testing.T) {
 				if w.FirstCause.GetExit().GetLastLines() != "" {
 					withLines[[2]uint64{seed, w.Generation}] = true
 				}
-				fsm.Conceal(w, &musterv1.Caller{Kind: musterv1.Caller_KIND_NODE}, func(read func(*fsm.State)) { read(g.State) })
+				node := &musterv1.Caller{Kind: musterv1.Caller_KIND_NODE}
+				(&fsm.Reader{Caller: node, Read: func(read func(*fsm.State)) { read(g.State) }}).Conceal(w)
 				require.NotRegexp(t, "worse|the disk is full|the host was shut down|muster: ", fmt.Sprint(w, g.State.Events(w.Generation, 0)))
 			}
 		}

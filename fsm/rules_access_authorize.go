@@ -411,7 +411,7 @@ func (s *State) permitName(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.R
 		return cmp.Or(r.permitOwn("change", rec), r.PermitPrivate("label", rec))
 	case q.GetLabelsOnly() || addsLabels:
 		return r.permitOwn("change", rec)
-	case r.Role == roleUser && !r.ownsWorld(rec):
+	case r.Role == roleUser && !r.ownsWorld(rec), comparesSpecs && s.mayNotGuess(r, rec):
 		refusal := notAllowed("cannot create world %s: the name belongs to %s; choose another name",
 			rec.World, cmp.Or(rec.Owner, "an operator"))
 		return withDetail(refusal, musterv1.Detail_CODE_NAME_OF_OTHER_OWNER, rec.World)

@@ -381,7 +381,8 @@ func (r Rights) permitOwn(verb string, rec *musterv1.WorldRecord) *musterv1.Refu
 }
 
 // permitActAs refuses all but the owner of a world with a Unix user or a submitted environment.
-// It also refuses the callers that may not read a private world. rec may be nil.
+// It also refuses the callers that may not read a private world, and keeps a team's operators out
+// of the accounts that the cluster has assigned. rec may be nil.
 //
 // An operator can get any name of its team, by a new invitation for that name. So the name alone
 // proves nothing: the caller must also have the Unix user, or else the token that created the
@@ -407,6 +408,9 @@ func (r Rights) permitActAs(verb string, rec *musterv1.WorldRecord) *musterv1.Re
 			return notAllowed(cannot+"its environment was submitted with an earlier token of %s; submit it again",
 				verb, rec.World, rec.Owner)
 		}
+	case rec.GetAccountId() != 0 && !rec.Spec.GetPrivate() && !r.ownsWorld(rec) && !r.IsAdmin():
+		return notAllowed(cannot+"it runs under the account of %s; only its owner and the administrators may",
+			verb, rec.World, rec.Owner)
 	}
 	return r.PermitPrivate(verb, rec)
 }

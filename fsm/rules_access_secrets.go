@@ -24,10 +24,12 @@ import (
 //
 // A world can hide three things:
 //
-//   - Secret variables. The spec has their ciphertexts, and views show only their names.
+//   - Secret variables. The spec has their ciphertexts, and views show only their names. Servers
+//     store ordinary variables in the same form, with is_plain, and decrypt those for their
+//     readers.
 //   - The environment that it was submitted with. A sweep submits thousands of worlds from one
 //     shell. So the spec has only the id of the environment. The ciphertext is stored once, until
-//     no job and no living or ended world names it. It also contains a stored script.
+//     no job and no living or ended world names it. It also contains a stored or pinned script.
 //   - Its command and its program's words, if it is private. Sentences travel far: into events,
 //     webhooks, the records of hosts and the reasons of other jobs. So no sentence quotes a private
 //     world, for any reader. Its words stay in a few fields, which Conceal (view_private.go)
@@ -167,6 +169,16 @@ func (s *State) applyReseal(q *musterv1.Reseal) *musterv1.Outcome {
 	return &musterv1.Outcome{}
 }
 
+// CountSecrets returns the number of variables that count toward MaxSecrets.
+func CountSecrets(variables []*musterv1.SecretVariable) (n int) {
+	for _, v := range variables {
+		if !v.GetIsPlain() {
+			n++
+		}
+	}
+	return n
+}
+
 // HasCiphertexts reports whether a spec has secret variables or an environment, which views omit.
 func HasCiphertexts(spec *musterv1.WorldSpec) bool {
 	return len(spec.GetExec().GetSecrets()) > 0 || spec.GetEnvironment() != nil
@@ -184,7 +196,7 @@ func withoutSecrets(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 	}
 	for i, v := range spec.GetExec().GetSecrets() {
 		// Omits Value, Sealed, Fingerprint, SealedFor: only the name is not secret.
-		spec.Exec.Secrets[i] = &musterv1.SecretVariable{Name: v.Name}
+		spec.Exec.Secrets[i] = &musterv1.SecretVariable{Name: v.Name, IsPlain: v.IsPlain}
 	}
 	return spec
 }
@@ -356,10 +368,8 @@ func (r Rights) PermitPrivate(verb string, rec *musterv1.WorldRecord) *musterv1.
 	if !rec.GetSpec().GetPrivate() || r.IsAdmin() {
 		return nil
 	}
-	isPassOfWorld := r.isKind(musterv1.Caller_KIND_PASS) && r.generation == rec.Generation
-	isPassOfJob := r.job != 0 && r.job == rec.Replica.GetGeneration()
 	switch {
-	case isPassOfWorld || isPassOfJob:
+	case r.isRankOf(rec):
 		return nil
 	case !r.ownsWorld(rec):
 		return notAllowed(cannot+"; ask its owner %s", verb, rec.World, rec.Owner)

@@ -61,7 +61,11 @@ func (s *State) cordonFailingHost(w *world) {
 	}
 	last := failures[len(failures)-1]
 	count := plural(uint32(len(failures)), "failure")
-	reason := s.jobText("%s within 24 hours, the last in world %s: %s", count, last.World, last.Text)
+	text := last.Text
+	if s.follows(personalJobsAreClosed) && isPersonal(s.latestRecord(last.World)) { // all users read the reason
+		text = withoutQuotation(text)
+	}
+	reason := s.jobText("%s within 24 hours, the last in world %s: %s", count, last.World, text)
 	s.cordonByRule(h, reason)
 	if s.follows(cordonNeedsOwnFailures) && !h.awaitsDrain() { // a reopening would withdraw the plan
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.ForFailures = true })

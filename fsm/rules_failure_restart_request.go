@@ -364,6 +364,10 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 	exec.Jax = have.Jax
 	exec.NoTorchrun = have.NoTorchrun
 	exec.Script = scriptAfterUpdate(have, exec, q)
+	exec.PinnedScript = nil // A command that is given again means the present file.
+	if q.Merge && q.Exec.GetProgram() == "" && len(q.Exec.GetArgs()) == 0 && len(exec.Args) == len(have.Args) {
+		exec.PinnedScript = have.PinnedScript
+	}
 	exec.Mpi = cmp.Or(exec.Mpi, have.Mpi)
 	exec.Standby = exec.Standby || have.Standby
 	exec.WatchCollectives = exec.WatchCollectives || have.WatchCollectives
@@ -461,8 +465,8 @@ func MergeExec(
 	switch {
 	case merged.Program == "" && merged.Image == nil:
 		return nil, nil, errors.New("would have no program: name one")
-	case len(merged.Secrets) > MaxSecrets:
-		return nil, nil, fmt.Errorf("would have %d secret variables: at most %d", len(merged.Secrets), MaxSecrets)
+	case CountSecrets(merged.Secrets) > MaxSecrets:
+		return nil, nil, fmt.Errorf("would have %d secret variables: at most %d", CountSecrets(merged.Secrets), MaxSecrets)
 	}
 	return merged, dropped, nil
 }
@@ -510,7 +514,12 @@ func resetExecFields(exec *musterv1.Exec, names []string) {
 }
 
 // canDecrypt reports whether the leader can give hosts the value of a secret variable.
-func (s *State) canDecrypt(v *musterv1.SecretVariable) bool { return s.hasSecret(v.Fingerprint) }
+func (s *State) canDecrypt(v *musterv1.SecretVariable) bool {
+	if v.IsPlain { // It stays in use if the cluster is opened.
+		return v.Fingerprint == s.core.Security.GetFingerprint() || v.Fingerprint == s.core.Security.GetPrevious()
+	}
+	return s.hasSecret(v.Fingerprint)
+}
 
 // hasSecret reports whether the nodes of a secured cluster have the secret with a fingerprint. They
 // have the secret in use, and during a rotation the previous secret.

@@ -62,13 +62,16 @@ func fillBatchRecord(b *musterv1.BatchRecord, labels []*musterv1.Label, spec *mu
 	return b
 }
 
+// batchVariable has the options of sbatch, from which squeue takes the size of a job.
+const batchVariable = "MUSTER_SBATCH"
+
 // qosInSpec returns the QOS in the JSON that sbatch passes to its nodes; nil for the default. A
 // private job has its QOS only there, since the team could read qosLabel.
 //
 // Decoding all that JSON would slow listings down. JSON escapes quotes in strings, so no value can
 // be mistaken for the key.
 func qosInSpec(spec *musterv1.WorldSpec) *string {
-	settings, _ := LabelValue(spec.GetExec().GetVariables(), "MUSTER_SBATCH")
+	settings, _ := LabelValue(spec.GetExec().GetVariables(), batchVariable)
 	_, rest, _ := strings.Cut(settings, `,"QOS":`)
 	quoted, _ := strconv.QuotedPrefix(rest)
 	qos, _ := strconv.Unquote(quoted) // empty after any failure

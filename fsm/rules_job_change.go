@@ -379,6 +379,7 @@ func (s *State) runJobAgain(j *job, logins []*musterv1.ImageLogin) *musterv1.Out
 		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run job %s again before its dependency: %s",
 			j.name(), clipTo(failure.Reason, maxText/2))
 	}
+	s.giveAccount(signed)
 	s.addEnvironmentReference(signed.Spec) // This comes first, since dropJob may release the last other use.
 	s.dropJob(j, "was replaced")
 	s.createJob(spec, signed, terms, awaited, nil)

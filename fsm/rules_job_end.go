@@ -209,7 +209,10 @@ func (s *State) findDependencies(
 			if s.satisfiesDependency(d, condition) {
 				continue
 			}
-			failure = cmp.Or(failure, s.failedByDependency(kind, d, condition))
+			dependent := &musterv1.WorldRecord{Spec: &musterv1.WorldSpec{Environment: spec.Environment}}
+			dependent.Owner, dependent.UnixUser = s.entry.rights.owner(), s.entry.rights.UnixUser
+			reason := s.reasonForDependent(dependent, a.Generation, condition)
+			failure = cmp.Or(failure, s.failedByDependency(kind, d, condition.Status, reason))
 		} else if s.isMetByStart(d) && s.hasDependencyStarted(d.Name, a) {
 			continue
 		}
@@ -300,12 +303,12 @@ func (s *State) wasNotNeeded(end *musterv1.Condition) bool {
 }
 
 // failedByDependency returns the end of a job that fails because another end does not satisfy d.
-func (s *State) failedByDependency(kind string, d *musterv1.Dependency, end *musterv1.Condition) *musterv1.Condition {
+func (s *State) failedByDependency(kind string, d *musterv1.Dependency, end musterv1.Status, reason string) *musterv1.Condition {
 	if !d.OnlyFailure {
-		return failed(fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end.Status), end.Reason))
+		return failed(fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end), reason))
 	}
 	how := "did not have to run"
-	if end.Status == musterv1.Status_STATUS_COMPLETED {
+	if end == musterv1.Status_STATUS_COMPLETED {
 		how = "has completed"
 	}
 	failure := failed(fmt.Sprintf("it waited for a failure of %s %s, which %s", kind, d.Name, how))
@@ -346,7 +349,7 @@ func (s *State) reportEndToDependents(kind string, generation uint64, partName s
 	for _, j := range waiting {
 		i, d := j.dependencyOn(generation, partName)
 		if !s.satisfiesDependency(d, end) {
-			s.endJobLater(j, s.failedByDependency(kind, d, end))
+			s.endJobLater(j, s.failedByDependency(kind, d, end.Status, s.reasonForDependent(j.asWorld(), generation, end)))
 			continue
 		}
 		s.satisfyDependency(j, i)

@@ -158,6 +158,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		rec.OwnerSerial = jobRec.OwnerSerial
 		rec.Unprivileged = jobRec.Unprivileged
 		rec.FromNonAdmin = jobRec.FromNonAdmin
+		rec.AccountId = jobRec.AccountId
 		if r.job.follows(worldsKnowTheirOrigin) {
 			rec.Rules = jobRec.Rules
 		}

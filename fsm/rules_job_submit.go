@@ -193,8 +193,9 @@ func checkSameJob(j *job, spec *musterv1.JobSpec) *musterv1.Outcome {
 // submitNewJob runs the last checks, and creates a job that belongs to the caller. replaced is the
 // ended job of that name, and may be nil.
 func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpec, replaced *job) *musterv1.Outcome {
-	// Omits Roles, Primary, Array, Environment, AfterNamesakes.
-	awaited, failure, unknownDependency := s.findDependencies(&musterv1.JobSpec{Job: spec.Job, After: q.Spec.After})
+	// Omits Roles, Primary, Array, AfterNamesakes.
+	asked := &musterv1.JobSpec{Job: spec.Job, After: q.Spec.After, Environment: spec.Environment}
+	awaited, failure, unknownDependency := s.findDependencies(asked)
 	nameIsTaken := s.checkJobNames(spec, replaced, q.ReplaceEnded)
 	lacksRoom := s.checkJobRoom(s.entry.rights.Team, s.entry.rights.owner(), nil, spec)
 	lacksSpace := s.checkEnvironmentSpace(q.Spec.Environment)
@@ -208,6 +209,8 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	}
 	signed := s.entry.rights.signJob(spec)
 	s.noteOrigin(signed)
+	signed.Team = s.entry.rights.Team
+	s.giveAccount(signed)
 	signed.Totals = &musterv1.Totals{Submitter: q.Submitter}
 	j := s.createJob(spec, signed, s.presentTerms(s.entry.rights.Team), awaited, failure)
 	if deferral != nil {
@@ -248,6 +251,7 @@ func (s *State) createJob(
 		OwnerSerial:  signed.OwnerSerial,
 		Unprivileged: signed.Unprivileged,
 		FromNonAdmin: signed.FromNonAdmin,
+		AccountId:    signed.AccountId,
 		Condition: &musterv1.Condition{
 			Status:      musterv1.Status_STATUS_PENDING,
 			SinceNs:     s.core.ClockNs,
@@ -570,7 +574,7 @@ func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv
 	}
 	if j := s.job(name); j != nil {
 		rec := j.asWorld()
-		if !r.mayChange(rec) {
+		if !r.mayChange(rec) || (!j.hasEnded() && s.mayNotGuess(r, rec)) {
 			refusal := notAllowed("cannot submit job %s: the name belongs to %s; choose another name",
 				name, cmp.Or(j.rec.Owner, "an operator"))
 			return withDetail(refusal, musterv1.Detail_CODE_NAME_OF_OTHER_OWNER, name)
@@ -610,6 +614,7 @@ func (j *job) asWorld() *musterv1.WorldRecord {
 		Owner:       j.rec.Owner,
 		UnixUser:    j.rec.UnixUser,
 		OwnerSerial: j.rec.OwnerSerial,
+		AccountId:   j.rec.AccountId,
 		Totals:      j.rec.Totals, // for the submitter
 		Spec:        &musterv1.WorldSpec{Environment: j.rec.Spec.Environment, Private: j.isPrivate()},
 	}

@@ -146,6 +146,7 @@ func (s *State) specToRepeat(rec *musterv1.WorldRecord) *musterv1.WorldSpec {
 	if spec == nil || !s.follows(againRepeatsSubmission) {
 		return spec
 	}
+	unpinScript(spec)
 	spec.Priority = s.priorityToRepeat(rec.Team, rec.Owner, submittedOf(rec).Priority)
 	if rec.Submitted == nil {
 		return spec
@@ -208,8 +209,18 @@ func (s *State) jobSpecToRepeat(j *job) *musterv1.JobSpec {
 	for i, chosen := range j.rec.SubmittedLimits {
 		setChosenLimit(spec.Roles[i].World, proto.CloneOf(chosen))
 	}
+	for _, role := range spec.Roles {
+		unpinScript(role.World)
+	}
 	s.renewRatesOfRoles(spec, j.rec.Team)
 	return spec
+}
+
+// unpinScript makes a repetition run the present file, since its owner may have corrected that.
+func unpinScript(spec *musterv1.WorldSpec) {
+	if spec.Exec != nil {
+		spec.Exec.PinnedScript = nil
+	}
 }
 
 // renewEndedArray gives an ended array the terms and the priority of a new submission. The caller

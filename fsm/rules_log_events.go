@@ -61,12 +61,15 @@ func (s *State) emitMembers(w *world, kind musterv1.Event_Kind, role musterv1.Ro
 
 // emitDropped emits the event that the record of a world was dropped. The world's ring is gone with
 // its record, so only the cluster's ring gets the event. what completes the text after the name.
-func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
+func (s *State) emitDropped(rec *musterv1.WorldRecord, what string, deleted bool) {
 	e := &musterv1.Event{
 		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team,
 		Text: s.jobText("world %s %s", rec.World, what),
 		Drop: s.describeWorldDrop(rec),
 		Job:  rec.Replica.GetJob(),
+	}
+	if deleted && rec.Replica != nil && s.follows(dropsNameDeletedParts) {
+		e.Drop.PartDeleted = true
 	}
 	s.emitEvent(e, false)
 }

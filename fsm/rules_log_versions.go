@@ -100,6 +100,14 @@ const (
 	imagesAreReadOnly = version8
 	// Before, the waiting jobs of a revoked identity started as usual.
 	revocationsHoldJobs = version8
+	// Before, a team read the output and the programs of all its jobs that were not private.
+	personalJobsAreClosed = version8
+	// Before, all owners without a Unix user shared one account on each host.
+	ownersHaveAccounts = version8
+	// Before, the event of a deleted task or replica did not tell it from one that was forgotten.
+	dropsNameDeletedParts = version8
+	// Before, the variables of a program were stored as plain text.
+	VariablesAreSealed = version8
 )
 
 // The gates of version 7.

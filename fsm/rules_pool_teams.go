@@ -59,6 +59,9 @@ func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 			return refuseVersion2()
 		case HasDefaultResources(q.GetLimits()) && !s.follows(teamsHaveDefaultResources):
 			return refuseVersion5()
+		case q.GetLimits().GetShareOutput() && !s.follows(personalJobsAreClosed):
+			return refuse(musterv1.Reason_REASON_UNSUPPORTED,
+				"sharing output requires rules of version 8; until then, every team shares it")
 		case changesAllowance(q) && !s.follows(usersHaveAllowances):
 			return refuse(musterv1.Reason_REASON_UNSUPPORTED,
 				"allowances require rules of version 7; see 'muster cluster upgrade-check'")
@@ -133,6 +136,8 @@ func (s *State) rulesHaveTeamLimit(field string) bool {
 		return false
 	case strings.HasSuffix(field, "_per_user"):
 		return s.follows(usersHaveLimits)
+	case field == "share_output":
+		return s.follows(personalJobsAreClosed)
 	case field == "stop_idle_after_ns":
 		return s.follows(usageHasBusyGPUs)
 	case strings.HasSuffix(field, "_per_gpu"), strings.HasSuffix(field, "_per_cpu"):

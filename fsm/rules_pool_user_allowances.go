@@ -53,12 +53,12 @@ func allowanceOfUser(limits *musterv1.TeamLimits, user string) *musterv1.UserAll
 
 func compareUser(a *musterv1.UserAllowance, user string) int { return strings.Compare(a.User, user) }
 
-// HasOnlyAllowances reports whether a team has a record only because of its allowances. Such a team
-// counts as one without limits.
-func HasOnlyAllowances(limits *musterv1.TeamLimits) bool {
+// LimitsNothing reports whether a team has a record only because it has allowances or shares its
+// output. Such a team does not switch the queue to the fair order.
+func LimitsNothing(limits *musterv1.TeamLimits) bool {
 	// Omits 13 fields.
-	allowances := &musterv1.TeamLimits{Allowances: limits.GetAllowances()}
-	return len(allowances.Allowances) > 0 && proto.Size(allowances) == proto.Size(limits)
+	permissions := &musterv1.TeamLimits{Allowances: limits.GetAllowances(), ShareOutput: limits.GetShareOutput()}
+	return proto.Size(permissions) > 0 && proto.Size(permissions) == proto.Size(limits)
 }
 
 // fitsUserAllowances reports whether stored allowances are sorted by user, and within bounds.
@@ -156,7 +156,7 @@ func (s *State) endAllowance(team, user, how string) {
 	present, _ := s.teams.Get(team)
 	rec := proto.CloneOf(present)
 	rec.Limits.Allowances = slices.DeleteFunc(rec.Limits.Allowances, func(a *musterv1.UserAllowance) bool { return a.User == user })
-	if len(rec.Limits.Allowances) == 0 && HasOnlyAllowances(present.Limits) {
+	if len(rec.Limits.Allowances) == 0 && LimitsNothing(present.Limits) && !present.Limits.ShareOutput {
 		s.dropTeam(present)
 	} else {
 		s.putTeam(rec)

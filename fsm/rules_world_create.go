@@ -394,6 +394,9 @@ func (s *State) setWorldSpec(w *world, spec *musterv1.WorldSpec) {
 			s.entry.rights.setOwnerOf(rec)
 		}
 		s.noteOrigin(rec)
+		if spec.Exec != nil {
+			s.giveAccount(rec)
+		}
 		rec.PriorityByAllowance = s.restsOnAllowance(rec.Team, rec.Owner, spec.Priority)
 		if s.follows(LeaderSchedules) {
 			slotsBringGPUs := s.core.Settings.GetUnrequestedDevices() == DevicesBySlot
@@ -494,6 +497,9 @@ func (s *State) runAgain(name string, generation uint64, logins []*musterv1.Imag
 	}
 	if old.FromNonAdmin { // Its submitter has chosen its receiver of events.
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.FromNonAdmin = true })
+	}
+	if !callerIsOwner && w.rec.AccountId != old.AccountId {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.AccountId = old.AccountId })
 	}
 	if w.isPrivate() && !callerIsOwner {
 		// The old owner could not read a private world that belongs to the caller.

@@ -107,7 +107,7 @@ func (s *State) hostsOf(w *world) map[uint32]*host {
 // The state keeps no record of it.
 func (s *State) removeWorld(w *world) {
 	s.dropUncreatedWorld(w)
-	s.emitDropped(w.rec, "has no member left")
+	s.emitDropped(w.rec, "has no member left", false)
 }
 
 // dropSurplusEnded drops records of ended worlds until no more remain than the settings allow.
@@ -133,7 +133,7 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 			rec := s.ended[i]
 			if rec.World == name && rights.covers(rec.Team) && rights.mayChange(rec) {
 				s.recordWorld(rec, true)
-				s.deleteEnded(i)
+				s.deleteEnded(i, true)
 				deleted++
 			}
 		}

@@ -126,7 +126,7 @@ func (s *State) putLogin(exec *musterv1.Exec, logins []*musterv1.ImageLogin, sea
 	})
 	if hasLogin {
 		exec.Secrets[at] = login
-	} else if len(exec.Secrets) < MaxSecrets {
+	} else if CountSecrets(exec.Secrets) < MaxSecrets {
 		exec.Secrets = slices.Insert(exec.Secrets, at, login)
 	}
 	return nil

@@ -201,7 +201,7 @@ func checkStartupUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 	}
 	// Of the settings that exclude mpirun, an update can change only ReadyJoin. So a spec with these
 	// two fields suffices for the check.
-	// Omits 17 fields.
+	// Omits 18 fields.
 	return checkMpirun(&musterv1.WorldSpec{Exec: &musterv1.Exec{Mpirun: have.Mpirun, ReadyJoin: exec.ReadyJoin}})
 }
 

@@ -63,7 +63,7 @@ func (s *script) why(names []string, o options) string {
 		if refusal != nil {
 			return refusal.Message
 		}
-		fsm.Conceal(found, caller, func(read func(*fsm.State)) { read(s.State) })
+		(&fsm.Reader{Caller: caller, Read: func(read func(*fsm.State)) { read(s.State) }}).Conceal(found)
 		job := found.Job
 		fmt.Fprintf(&b, "%s %s, %s: %s", job.Job, fsm.StatusName(job.Status), strings.TrimPrefix(job.Obstacle.String(), "OBSTACLE_"), job.Reason)
 		if hold := job.Deferral.GetHold(); hold != nil {

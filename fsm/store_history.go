@@ -35,14 +35,14 @@ import (
 const MaxHistory = 200_000
 
 // putPast shortens the summary of an ended job, and adds it to the history. signed has the owner's
-// Unix user and token, which the record of a private job keeps.
+// Unix user and token, which the record keeps.
 func (s *State) putPast(h jobHead, v *musterv1.JobSummary, signed *musterv1.WorldRecord, deleted bool) {
 	shortenSummary(v)
 	v.Deleted = deleted
 	encoded, err := deterministic.Marshal(v)
-	p := &pastJob{jobHead: h, encoded: encoded}
-	if v.Private {
-		p.private = &ownerProof{unixUser: signed.UnixUser, serial: signed.OwnerSerial}
+	p := &pastJob{jobHead: h, encoded: encoded, isPrivate: v.Private}
+	if v.Private || s.follows(personalJobsAreClosed) {
+		p.proof = ownerProof{unixUser: signed.UnixUser, serial: signed.OwnerSerial}
 	}
 	if err != nil || !s.fitsPast(p) || s.history.collidesWith(p) {
 		return // only an altered state file leads here
@@ -98,19 +98,20 @@ func (s *State) fitsPast(p *pastJob) bool {
 	if !isBounded || !hasEnded || !hasDrawnNumbers {
 		return false
 	}
-	return p.private == nil || s.hasValidUserFields(p.asWorld())
+	return p.proof == ownerProof{} || s.hasValidUserFields(p.asWorld())
 }
 
 // pastJob is a record of the history. Its summary stays encoded, which takes less memory and gives
 // the garbage collector fewer pointers to follow.
 type pastJob struct {
 	jobHead
-	encoded []byte      // the JobSummary
-	private *ownerProof // nil unless the job is private
+	encoded   []byte // the JobSummary
+	isPrivate bool
+	proof     ownerProof
 }
 
 // ownerProof is what a caller must have, besides the owner's name, to count as the owner of a
-// private job. PermitPrivate checks it.
+// private or personal job. PermitRead checks it.
 type ownerProof struct {
 	unixUser string
 	serial   uint64 // of the token that has submitted the job, if there is no Unix user
@@ -118,10 +119,8 @@ type ownerProof struct {
 
 // record returns p as a state file and the digest have it.
 func (p *pastJob) record() *musterv1.Record {
-	rec := &musterv1.PastJob{Ended: p.ended, EndedNs: p.endedNs, Summary: p.encoded}
-	if p.private != nil {
-		rec.UnixUser = p.private.unixUser
-		rec.OwnerSerial = p.private.serial
+	rec := &musterv1.PastJob{
+		Ended: p.ended, EndedNs: p.endedNs, Summary: p.encoded, UnixUser: p.proof.unixUser, OwnerSerial: p.proof.serial,
 	}
 	return &musterv1.Record{Body: &musterv1.Record_PastJob{PastJob: rec}}
 }
@@ -143,11 +142,8 @@ func decodePast(rec *musterv1.PastJob) (*pastJob, error) {
 		kind:       v.Kind,
 		status:     v.Status,
 	}
-	p := &pastJob{jobHead: head, encoded: rec.Summary}
-	if v.Private {
-		p.private = &ownerProof{unixUser: rec.UnixUser, serial: rec.OwnerSerial}
-	}
-	return p, nil
+	proof := ownerProof{unixUser: rec.UnixUser, serial: rec.OwnerSerial}
+	return &pastJob{jobHead: head, encoded: rec.Summary, isPrivate: v.Private, proof: proof}, nil
 }
 
 // summary decodes the summary of p. The caller may change the result.
@@ -163,19 +159,16 @@ func (p *pastJob) condition() *musterv1.Condition {
 	return &musterv1.Condition{Status: p.status, Reason: v.Reason, Detail: v.Detail, SinceNs: p.endedNs, SinceUnixMs: p.endedMs}
 }
 
-// asWorld returns a private job as the record of a world, so that the rules about the owners of
-// worlds apply to it. It returns nil if the job is not private.
+// asWorld returns a job as the record of a world, so that the rules about the owners of worlds
+// apply to it. The history does not know which jobs had an environment, so all count as personal.
 func (p *pastJob) asWorld() *musterv1.WorldRecord {
-	if p.private == nil {
-		return nil
-	}
 	return &musterv1.WorldRecord{
 		World:       p.name,
 		Team:        p.team,
 		Owner:       p.owner,
-		UnixUser:    p.private.unixUser,
-		OwnerSerial: p.private.serial,
-		Spec:        &musterv1.WorldSpec{Private: true},
+		UnixUser:    p.proof.unixUser,
+		OwnerSerial: p.proof.serial,
+		Spec:        &musterv1.WorldSpec{Private: p.isPrivate, Environment: &musterv1.Environment{}},
 	}
 }
 

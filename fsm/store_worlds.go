@@ -217,12 +217,12 @@ func (s *State) countEnded(rec *musterv1.WorldRecord, by int) {
 // moveEndedToHistory drops s.ended[i], and leaves its summary in the history.
 func (s *State) moveEndedToHistory(i int) {
 	s.recordWorld(s.ended[i], false)
-	s.deleteEnded(i)
+	s.deleteEnded(i, false)
 }
 
 // deleteEnded drops s.ended[i] with its outcomes and events, and releases what the record refers
 // to. Events that the world's receiver has not confirmed move to a backlog.
-func (s *State) deleteEnded(i int) {
+func (s *State) deleteEnded(i int, onRequest bool) {
 	rec := s.ended[i]
 	s.ended = slices.Delete(s.ended, i, i+1)
 	s.countEnded(rec, -1)
@@ -234,7 +234,7 @@ func (s *State) deleteEnded(i int) {
 	s.noteLostMail(rec.World, rec.Outbox)
 	s.releaseArchive(rec)
 	delete(s.events.worlds, rec.Generation)
-	s.emitDropped(rec, "was forgotten")
+	s.emitDropped(rec, "was forgotten", onRequest)
 	s.forgetStops()
 }
 

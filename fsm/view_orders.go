@@ -179,6 +179,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		Owner:        w.rec.Owner,
 		UnixUser:     w.rec.UnixUser,
 		Unprivileged: w.rec.Unprivileged,
+		AccountId:    w.rec.AccountId,
 
 		FromStranger:   s.isStrangerOnHost(w, rec.rank),
 		ProtectsImages: wasSubmittedUnder(w.rec, imagesAreReadOnly),
@@ -417,11 +418,12 @@ func (s *State) prefetchOrders(h *host) (orders []*musterv1.SpawnOrder) {
 			Generation: generation,
 			Created:    w.rec.Created,
 			Replica:    w.rec.Replica,
-			// Omits 17 fields.
+			// Omits 18 fields.
 			Exec:         &musterv1.Exec{Image: exec.Image, Secrets: slices.DeleteFunc(slices.Clone(exec.Secrets), isOtherSecret)},
 			Owner:        w.rec.Owner,
 			UnixUser:     w.rec.UnixUser,
 			Unprivileged: w.rec.Unprivileged,
+			AccountId:    w.rec.AccountId,
 			OnlyDevices:  true,
 			Private:      w.isPrivate(),
 		})

@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -16,6 +17,9 @@ import (
 //	Which host can serve the log of a run?          HostOfOutput
 //	May a host send output in the name of a run?    AttributeOutput
 //	May a host delete the logs of a world?          LogFates
+//	Who may have the logs of a forgotten world?     KeptFilesOf
+//
+// Logs outlast the record of their world for as long as the state or its history has the job.
 //
 // A host deletes logs only on evidence. That the state lacks a world is no evidence: the state may
 // belong to another cluster, or be older than the world. The evidence is the event of the world's
@@ -109,10 +113,14 @@ func (s *State) LogFates(host *musterv1.ProcRef, worlds []*musterv1.LogFatesQuer
 		LastDropped:     s.core.LastWorldDropped,
 		ExpiredBeforeNs: s.core.ClockNs - s.core.Settings.GetRetentionNs(),
 	}
+	out.PastBeforeNs = min(out.ExpiredBeforeNs, s.core.ClockNs-cmp.Or(s.core.Settings.GetHistoryNs(), defaultHistoryNs))
 	records := s.recordsByGeneration(worlds)
 	drops := s.dropEventsByGeneration(worlds, records)
 	for _, asked := range worlds {
 		kind, endedByNs := s.fateOfLogs(h, asked, records[asked.GetGeneration()], drops[asked.GetGeneration()])
+		if kind != musterv1.LogFates_KIND_KEPT && !drops[asked.GetGeneration()].GetDrop().GetPartDeleted() {
+			kind, endedByNs = s.fateOfJob(h, asked, kind, endedByNs)
+		}
 		out.Fates = append(out.Fates, &musterv1.LogFates_Fate{Kind: kind, EndedByNs: endedByNs})
 	}
 	return out
@@ -152,6 +160,72 @@ func (s *State) fateOfLogs(
 	default:
 		return musterv1.LogFates_KIND_UNSPECIFIED, 0
 	}
+}
+
+// fateOfJob returns the fate of a world without a record, if the state still knows its job. If not,
+// it returns the fate that it was given.
+func (s *State) fateOfJob(
+	h *host, asked *musterv1.LogFatesQuery_World, kind musterv1.LogFates_Kind, endedByNs int64,
+) (musterv1.LogFates_Kind, int64) {
+	if asked.GetClusterId() != s.core.ClusterId {
+		return kind, endedByNs
+	}
+	if j := s.jobs.byGeneration[asked.Job]; j != nil && h.serves(j.rec.Team) {
+		return musterv1.LogFates_KIND_KEPT, 0
+	}
+	p := s.history.byGeneration[asked.Job]
+	switch {
+	case p == nil || !h.serves(p.team) || !s.keepsHistoryOf(p.jobHead) || asked.Created > p.ended:
+		return kind, endedByNs
+	case !p.summary().Deleted:
+		return musterv1.LogFates_KIND_PAST, p.endedNs
+	case asked.Created >= s.core.Epoch:
+		return musterv1.LogFates_KIND_GONE, 0
+	}
+	return kind, endedByNs
+}
+
+// KeptFilesOf returns the query for the files of a job or of one of its worlds, and the hosts that
+// may have some. job is for PermitRead, and nil if the caller sees nothing of that name. A
+// generation other than 0 is that of the job.
+func (s *State) KeptFilesOf(
+	r Rights, name string, generation uint64,
+) (q *musterv1.KeptFilesQuery, hosts []*musterv1.OutputRun, job *musterv1.WorldRecord) {
+	generation = s.jobOfFiles(r, name, generation)
+	job = s.ownershipOf(generation)
+	if job == nil {
+		return nil, nil, nil
+	}
+	q = &musterv1.KeptFilesQuery{ClusterId: s.core.ClusterId, Job: generation, Owner: job.Owner}
+	if name != job.World {
+		q.World = name
+	}
+	for _, h := range sorted(s.pool.byName) {
+		if h.serves(job.Team) && s.hostRecord(h).isAlive() {
+			hosts = append(hosts, &musterv1.OutputRun{Machine: h.name, Owner: h.rec.Owner})
+		}
+	}
+	return q, hosts, job
+}
+
+// jobOfFiles returns the generation of the job that has a name, or whose task or replica has it; 0
+// if the caller sees none.
+func (s *State) jobOfFiles(r Rights, name string, generation uint64) uint64 {
+	if found := s.findByName(r, name, generation); found != nil {
+		if found.Job.Deleted {
+			return 0
+		}
+		return cmp.Or(s.Record(r, name, found.Job.Generation).GetReplica().GetGeneration(), found.Job.Generation)
+	}
+	// The history lacks the names of parts. They begin with the name of their job, and hosts know
+	// which job each of their worlds belongs to.
+	for end := strings.LastIndexByte(name, '-'); end > 0; end = strings.LastIndexByte(name[:end], '-') {
+		p := s.findPast(r, name[:end], generation)
+		if p != nil && p.kind != musterv1.JobSummary_KIND_WORLD && !p.summary().Deleted {
+			return p.generation
+		}
+	}
+	return 0
 }
 
 // recordsByGeneration returns an entry for the generation of each world: the record of the living

@@ -48,8 +48,9 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 		return
 	}
 	o.Exec = proto.CloneOf(o.Exec)
+	fsm.OpenPlainVariables(o.Exec, func(v *musterv1.SecretVariable) []byte { return l.keys.Open(o.Proc.World, v) })
 	for i, v := range o.Exec.Secrets {
-		// Omits Value, Sealed, Fingerprint, SealedFor: a host gets only the plain value.
+		// Omits Value, Sealed, Fingerprint, SealedFor, IsPlain: a host gets only the plain value.
 		o.Exec.Secrets[i] = &musterv1.SecretVariable{Name: v.Name}
 		if secured {
 			o.Exec.Secrets[i].Value = l.keys.Open(o.Proc.World, v)
@@ -63,7 +64,7 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 func (l *leadership) openEnvironment(sealed *musterv1.Environment, exec *musterv1.Exec) *musterv1.Environment {
 	opened := &musterv1.Environment{Variables: l.keys.OpenEnvironment(sealed)}
 	switch {
-	case exec.GetScript() != "":
+	case exec.GetScript() != "" || exec.GetPinnedScript() != nil:
 		opened.Script = l.keys.OpenScript(sealed)
 	case len(opened.Variables) == 0 && len(l.keys.OpenScript(sealed)) > 0:
 		return nil

@@ -47,7 +47,7 @@ type leadership struct {
 	sessions Sessions
 	counts   *counts
 	keys     Keys
-	reword   func([]*musterv1.Event) // see System.RewordPosts
+	reword   func(*fsm.Notice) // see System.RewordPosts
 	log      hclog.Logger
 	now      func() time.Time
 	wallMs   func() int64
@@ -340,7 +340,7 @@ func (l *leadership) sendOrders(p *musterv1.ProcRef) {
 func (l *leadership) nextNotice(generation uint64) (next *fsm.Notice) {
 	l.state.Read(func(s *fsm.State) { next = s.NextNotice(generation) })
 	if next != nil && l.reword != nil {
-		l.reword(next.Events)
+		l.reword(next)
 	}
 	return next
 }

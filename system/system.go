@@ -30,7 +30,7 @@ type System struct {
 	onLeading func(bool)
 	onBuild   func() error
 	poster    webhook.Poster
-	reword    func([]*musterv1.Event) // may be nil
+	reword    func(*fsm.Notice) // may be nil
 
 	participants participants                                 // may be nil
 	checkSpace   func(ctx context.Context, bytes int64) error // may be nil
@@ -70,7 +70,7 @@ func (s *System) wallMs() int64 {
 func (s *System) PostThrough(t http.RoundTripper) { s.poster.Transport = t }
 
 // RewordPosts registers f, which may replace the events of a post by copies. Call it before Lead.
-func (s *System) RewordPosts(f func([]*musterv1.Event)) { s.reword = f }
+func (s *System) RewordPosts(f func(*fsm.Notice)) { s.reword = f }
 
 // SignPosts sets the keys that sign posts to receivers of events. Call it before Lead.
 func (s *System) SignPosts(keys func(team, url string) [][]byte) { s.poster.Keys = keys }

@@ -191,7 +191,7 @@ func TestTrouble_OfAPrivateJobShowsOthersItsKind(t *testing.T) {
 			GetTrouble() *musterv1.Trouble
 		}
 		for _, a := range []answer{summary, job, view.Worlds[0]} {
-			fsm.Conceal(a, identify(reader), p.leader.state.Read)
+			a := (&fsm.Reader{Caller: identify(reader), Read: p.leader.state.Read}).Conceal(a).(answer)
 			require.Equal(t, musterv1.Trouble_KIND_CANNOT_START, a.GetTrouble().GetKind())
 			require.Equal(t, mayRead, a.GetTrouble().Text+a.GetTrouble().World != "", "%s reads %T", reader, a)
 		}

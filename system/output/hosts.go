@@ -85,6 +85,8 @@ func (s *Service) query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1
 	switch {
 	case q.Dump || q.Participants:
 		lane, limit = "processes", dumpsPerHost
+	case q.Kept != nil:
+		lane = "lists"
 	case q.Series != nil:
 		lane, limit = "series", seriesPerHost
 	}
@@ -130,8 +132,8 @@ func (s *Service) excerpt(ctx context.Context, q *musterv1.OutputQuery) (*muster
 	defer cancel()
 	m, err := s.query(ctx, q)
 	if err == nil && q.UntilUnixMs != 0 && skewOf(m) != 0 {
-		// Omits Id, Offset, LastLines, Dump, Participants, Series: until_unix_ms excludes the other kinds
-		// of query.
+		// Omits Id, Offset, LastLines, Dump, Participants, Series, Kept: until_unix_ms excludes the
+		// other kinds of query.
 		m, err = s.query(ctx, &musterv1.OutputQuery{Run: q.Run, UntilUnixMs: q.UntilUnixMs - skewOf(m)})
 	}
 	if err != nil || !valid(m.Excerpt) {

@@ -11,7 +11,8 @@
 // Tails are also the index of runs that have ended: they name the host that has the whole log.
 // That host also has the run's series. A run with a series and no output has an empty tail.
 //
-// Hosts ask for the fates of the worlds whose logs they have, and delete the logs themselves.
+// Hosts ask for the fates of the worlds whose logs they have, and delete the logs themselves. Logs
+// outlast their tails: see forgotten.go.
 package output
 
 import (

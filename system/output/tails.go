@@ -34,7 +34,7 @@ type waiting struct {
 
 // keep stores the tails of runs that their sender has had, and queues them for the other nodes.
 func (s *Service) keep(m *musterv1.HostOutput) {
-	// Omits 9 fields: the valid tails follow.
+	// Omits 10 fields: the valid tails follow.
 	w, skew := waiting{&musterv1.HostOutput{Host: m.Host, Seq: m.Seq}, runCost}, skewOf(m)
 	for _, e := range m.Tails {
 		if !validTail(e) || !s.attribute(m.Host, e.Run) {

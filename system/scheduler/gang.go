@@ -125,7 +125,7 @@ func standFor(members []*world) *world {
 	}
 	// Omits 33 fields.
 	spec := &musterv1.WorldSpec{Exec: first.Record.Spec.Exec, Preemptible: w.mayBorrow, ReservedOnly: reservedOnly}
-	// Omits 100 fields.
+	// Omits 101 fields.
 	w.Record = &musterv1.WorldRecord{
 		Generation: first.generation, Attempt: first.Record.Attempt, AttemptSinceNs: first.Record.AttemptSinceNs,
 		Team: first.Record.Team, Owner: first.Record.Owner, Spec: spec, Replica: first.Record.Replica,
@@ -256,7 +256,7 @@ func (w *world) recordFor(limits *musterv1.TeamLimits) *musterv1.WorldRecord {
 
 // recordWith returns a record with only the owner of w and a spec.
 func (w *world) recordWith(spec *musterv1.WorldSpec) *musterv1.WorldRecord {
-	// Omits 105 fields.
+	// Omits 106 fields.
 	return &musterv1.WorldRecord{Owner: w.Record.Owner, Spec: spec}
 }
 

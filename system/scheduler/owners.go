@@ -40,7 +40,7 @@ func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
 	if t.ownerTeams == nil {
 		t.ownerTeams = map[string]*team{}
 	}
-	// Omits 11 fields: only the limits per user apply here.
+	// Omits 12 fields: only the limits per user apply here.
 	limits := &musterv1.TeamLimits{
 		MaxGpusPerUser: t.limits.MaxGpusPerUser, MaxSlotsPerUser: t.limits.MaxSlotsPerUser, Allowances: t.limits.Allowances,
 	}

@@ -34,7 +34,7 @@ type Pool struct {
 	topology    []string                        // the keys of that setting, the widest first
 	allowsLoans bool                            // the rules allow loans
 	limits      map[string]*musterv1.TeamLimits // by team
-	hasLimits   bool                            // some team has more than allowances
+	hasLimits   bool                            // some team has more than allowances or shared output
 
 	hosts   map[uint32]*host // by number
 	inOrder []*host          // by compareHosts
@@ -128,7 +128,7 @@ func (p *Pool) SetRules(settings *musterv1.Settings, teams []*musterv1.TeamRecor
 	p.hasLimits = false
 	for _, t := range teams {
 		p.limits[t.Team] = t.Limits
-		p.hasLimits = p.hasLimits || !fsm.HasOnlyAllowances(t.Limits)
+		p.hasLimits = p.hasLimits || !fsm.LimitsNothing(t.Limits)
 	}
 	if proto.Equal(settings, p.settings) {
 		return

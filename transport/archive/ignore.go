@@ -116,6 +116,23 @@ func neverTravels(name string, isDir bool) bool {
 	return name == ".git" || isDir && path.Ext(name) == ".muster"
 }
 
+// credentialFile matches the names of the files in which other programs keep passwords and keys.
+// Servers and backups store archives without encryption.
+var credentialFile = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(\.env(\..+)?|\.envrc|\.netrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|ecdsa|ed25519))$`)
+})
+
+// withholds reports whether a file stays behind because its name suggests credentials. A pattern of
+// .musterignore that names it, such as "!.env", lets it travel.
+func (ig *ignores) withholds(file string) bool {
+	name := filepath.Base(file)
+	isTemplate := slices.Contains([]string{".example", ".sample", ".template"}, filepath.Ext(name))
+	if isTemplate || !credentialFile().MatchString(name) {
+		return false
+	}
+	return newIgnores(ig.top, []patterns{{text: name}}, ig.muster).matches(file, false)
+}
+
 // The forms of a cluster's secret, and of tokens, invitations and passes: see package tlsconf.
 var (
 	credential = sync.OnceValue(func() *regexp.Regexp {

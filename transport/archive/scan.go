@@ -102,6 +102,11 @@ func (l *Listing) walkEntry(ctx context.Context, dir string, found os.DirEntry, 
 	if neverTravels(found.Name(), found.IsDir()) || ig.matches(l.pathOf(name), found.IsDir()) {
 		return nil
 	}
+	if found.Type().IsRegular() && ig.withholds(l.pathOf(name)) {
+		l.notef("%q is not uploaded, since it may have credentials; pass them with --secret-env, or add !%s to %s",
+			name, found.Name(), musterIgnore)
+		return nil
+	}
 	if err := l.add(name, found); err != nil {
 		return err
 	}

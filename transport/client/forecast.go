@@ -30,6 +30,6 @@ func removeSecrets(spec *musterv1.WorldSpec) {
 	spec.Environment, spec.Notify = nil, ""
 	if spec.Exec != nil {
 		spec.Exec.Secrets = nil
-		spec.Exec.Script = "" // the script is part of the environment
+		spec.Exec.Script, spec.Exec.PinnedScript = "", nil // the script is part of the environment
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -73,10 +74,7 @@ func (h *hosting) refusal(r *Rank, err error) *musterv1.Exit {
 	exit.HostIsLate = errors.Is(err, ErrHostIsLate)
 	exit.RegistryFailed = errors.Is(err, ErrRegistry)
 	if errors.Is(err, ErrUnwell) {
-		if r.Order.GetPrivate() { // all readers of the host see this reason, which may name the job's files
-			err = fmt.Errorf("%w: the start of a private job has failed; see the log of its agent", ErrUnwell)
-		}
-		h.setUnwell(err)
+		h.setUnwell(publicReason(r.Order, err))
 		exit.Unwell, exit.Unfit = true, false
 	}
 	return exit
@@ -140,4 +138,19 @@ func (h *hosting) checkFirst(r *Rank) bool {
 		h.push(func() { h.begin(r) })
 	})
 	return true
+}
+
+// publicReason returns why a start has set the host aside. All readers of the host see that, so it
+// must not name the files of a job that is closed to them.
+func publicReason(order *musterv1.SpawnOrder, err error) error {
+	var errno syscall.Errno
+	switch isPersonal := order.GetUnixUser() != "" || order.GetEnvironment() != nil; {
+	case order.GetPrivate():
+		return fmt.Errorf("%w: the start of a private job has failed; see the log of its agent", ErrUnwell)
+	case !isPersonal:
+		return err
+	case errors.As(err, &errno):
+		return fmt.Errorf("%w: %w; see the log of its agent", ErrUnwell, errno)
+	}
+	return fmt.Errorf("%w: the start of a job has failed; see the log of its agent", ErrUnwell)
 }

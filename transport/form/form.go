@@ -45,6 +45,9 @@ func Check(m proto.Message) error {
 		}
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.LogsRequest:
+		if m.GetForgotten() && (m.Attempt != 0 || m.AroundFailure || m.AtUnixMs != 0) {
+			return Invalid("forgotten", "the cluster no longer knows the attempts or failures of such a job: read all its output")
+		}
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.StatsRequest:
 		if m.GetWithinNs() < 0 {

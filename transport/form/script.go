@@ -15,7 +15,10 @@ func storedScript(e *musterv1.Environment, programs ...*musterv1.Exec) error {
 		if err := scriptWord(exec); err != nil {
 			return err
 		}
-		isNamed = isNamed || exec.GetScript() != ""
+		if pinned := exec.GetPinnedScript(); pinned != nil && pinned.Word != exec.Program && !slices.Contains(exec.Args, pinned.Word) {
+			return Invalid("spec.exec.pinned_script", "%.80q is not part of the command: specify the program, or one of its arguments", pinned.Word)
+		}
+		isNamed = isNamed || exec.GetScript() != "" || exec.GetPinnedScript() != nil
 	}
 	// The node that has encrypted a request has checked it before. No other sender may do that.
 	isEncrypted := len(e.GetSealed()) > 0 && len(e.Variables) == 0

@@ -183,11 +183,13 @@ func secrets(vs []*musterv1.SecretVariable) error {
 		switch {
 		case !variableName.MatchString(v.GetName()) || i > 0 && vs[i-1].GetName() == v.GetName():
 			return Invalid(field, "name %.80q: specify each name once, and use a letter or _, then letters, digits and _", v.GetName())
+		case v.GetIsPlain() && v.Value != nil:
+			return Invalid(field, "%.80s has is_plain, which only the cluster sets: put it among the variables", v.GetName())
 		case len(v.GetValue()) > maxSecretBytes || hasNUL(string(v.GetValue())):
 			return Invalid(field, "%.80s has a NUL byte, or more than %d bytes", v.GetName(), maxSecretBytes)
 		}
 	}
-	return atMost(field, len(vs), maxSecrets)
+	return atMost(field, fsm.CountSecrets(vs), maxSecrets)
 }
 
 func variables(vs []*musterv1.Label) error {

@@ -45,9 +45,6 @@ func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServ
 	return resp, nil
 }
 
-// AdviseEvents replaces each event that advises a batch job by a copy in the terms of sbatch.
-func (s *Server) AdviseEvents(events []*musterv1.Event) { adviseEach(s, events) }
-
 // AdviseView returns a view, or a copy in the terms of sbatch if it advises a batch job.
 func (s *Server) AdviseView(view proto.Message) proto.Message { return advised(s, view) }
 

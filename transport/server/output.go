@@ -25,6 +25,9 @@ func (v *systemService) Logs(ctx context.Context, q *musterv1.LogsRequest) (*mus
 	if err != nil {
 		return nil, form.Invalid("cursor", "%v", err)
 	}
+	if q.GetForgotten() || q.GetResults() {
+		return v.s.readKeptFiles(ctx, q, cursor)
+	}
 	world, leave, err := v.s.beginOutput(ctx, q, cmp.Or(cursor.Generation, q.GetGeneration()))
 	if err != nil {
 		return nil, err
@@ -43,7 +46,48 @@ func (v *systemService) Logs(ctx context.Context, q *musterv1.LogsRequest) (*mus
 	if term.Err() != nil { // the hosts have left for the next leader
 		return nil, errNotLeading
 	}
-	return r, nil
+	return v.s.maskOutput(ctx, world, r), nil
+}
+
+// readKeptFiles serves a request for the files that hosts keep beyond the records of worlds.
+func (s *Server) readKeptFiles(ctx context.Context, q *musterv1.LogsRequest, cursor *musterv1.LogsCursor) (*musterv1.LogsResponse, error) {
+	var files output.KeptFiles
+	job, err := query(ctx, s, q, func(st *fsm.State, r fsm.Rights, q *musterv1.LogsRequest) (job *musterv1.WorldRecord, _ *musterv1.Refusal) {
+		files.Query, files.Hosts, job = st.KeptFilesOf(r, q.World, cmp.Or(cursor.Generation, q.Generation))
+		return job, permitOutput(st, r, "read the output of", job)
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case job == nil:
+		return nil, noSuchJob("world", q.World, "")
+	}
+	leave, err := s.awaitTurnToRead(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	term := s.cfg.System.TermContext()
+	var r *musterv1.LogsResponse
+	if q.Results {
+		r = s.cfg.Output.Results(ctx, files)
+	} else {
+		r = s.cfg.Output.ForgottenLogs(ctx, files, q, cursor)
+	}
+	if term.Err() != nil { // the hosts have left for the next leader
+		return nil, errNotLeading
+	}
+	return s.maskOutput(ctx, job, r), nil
+}
+
+// maskOutput hides the credentials of a job from a caller other than its owner.
+func (s *Server) maskOutput(ctx context.Context, job *musterv1.WorldRecord, r *musterv1.LogsResponse) *musterv1.LogsResponse {
+	mask := s.readerOf(callerOf(ctx)).MaskFor(job)
+	for _, chunk := range r.Chunks {
+		chunk.Data = mask.Output(chunk.Data)
+	}
+	mask.Message(r)
+	return r
 }
 
 func (v *systemService) Dump(ctx context.Context, q *musterv1.DumpRequest) (*musterv1.DumpResponse, error) {
@@ -57,6 +101,7 @@ func (v *systemService) Dump(ctx context.Context, q *musterv1.DumpRequest) (*mus
 	case term.Err() != nil: // the hosts have left for the next leader
 		return nil, errNotLeading
 	case r != nil:
+		v.s.readerOf(callerOf(ctx)).MaskFor(world).Message(r)
 		return r, nil
 	case q.Rank != nil:
 		return nil, notFound("rank", "no host runs rank %d of job %s now", q.GetRank(), q.GetWorld())
@@ -84,20 +129,17 @@ type outputRequest interface {
 	GetRank() uint32
 }
 
-// beginOutput returns the world of a request, and waits for the caller's turn. These calls wait for
-// hosts, so they give up their seat.
+// beginOutput returns the world of a request, and waits for the caller's turn.
 func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation uint64) (world *musterv1.WorldRecord, leave func(), err error) {
-	action := "read the output or stacks of"
-	if _, isStats := q.(*musterv1.StatsRequest); isStats {
-		action = "read the curves of"
-	}
 	world, err = query(ctx, s, q, func(st *fsm.State, r fsm.Rights, q outputRequest) (*musterv1.WorldRecord, *musterv1.Refusal) {
 		rec := st.Record(r, q.GetWorld(), generation) // a cursor may name another generation than the request
-		refusal := r.PermitPrivate(action, rec)
-		if refusal != nil {
-			refusal.Message = rewordForJob(refusal.Message)
+		if _, isStats := q.(*musterv1.StatsRequest); !isStats {
+			return rec, permitOutput(st, r, "read the output or stacks of", rec)
 		}
-		return rec, refusal
+		if rec.GetSpec().GetPrivate() { // the curves of a personal job have only numbers
+			return rec, permitOutput(st, r, "read the curves of", rec)
+		}
+		return rec, nil
 	})
 	if err != nil {
 		return nil, nil, err
@@ -110,16 +152,30 @@ func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation ui
 	case !fsm.HasRank(world.Spec, q.GetRank()):
 		return nil, nil, notFound("rank", "job %s has no rank %d", q.GetWorld(), q.GetRank())
 	}
+	leave, err = s.awaitTurnToRead(ctx)
+	return world, leave, err
+}
+
+func permitOutput(st *fsm.State, r fsm.Rights, action string, rec *musterv1.WorldRecord) *musterv1.Refusal {
+	refusal := st.PermitRead(r, action, rec)
+	if refusal != nil {
+		refusal.Message = rewordForJob(refusal.Message)
+	}
+	return refusal
+}
+
+// awaitTurnToRead bounds the calls that wait for hosts. Those give up their seat.
+func (s *Server) awaitTurnToRead(ctx context.Context) (leave func(), _ error) {
 	share.Stand(ctx)
 	own, err := s.readers.Enter(ctx, "output "+s.flowOf(callerOf(ctx), "").Caller, 1, maxOwnReaders)
 	if err == nil {
 		if all, err := s.readers.Enter(ctx, "output", 1, maxReaders); err == nil {
-			return world, func() { all(); own() }, nil
+			return func() { all(); own() }, nil
 		}
 		own()
 	}
 	s.cfg.Limited(LimitPages)
-	return nil, nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "too many concurrent requests for output: try again in a moment")
+	return nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "too many concurrent requests for output: try again in a moment")
 }
 
 func (v *clusterService) Tails(_ context.Context, q *musterv1.TailsRequest) (*musterv1.TailsResponse, error) {

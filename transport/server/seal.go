@@ -27,14 +27,19 @@ func (s *Server) sealRequest(ctx context.Context, req any) (err error) {
 	switch q := req.(type) {
 	case *musterv1.UpsertWorldRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetSpec().GetWorld(), q.GetSpec().GetExec())
+		s.sealVariables(ctx, q.GetSpec().GetWorld(), q.GetSpec().GetExec())
 		err = cmp.Or(err, sealEnvironment(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec(), s.rules()))
 		err = cmp.Or(err, sealLogins(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetSpec().GetWorld(), q.GetImageLogins()))
 	case *musterv1.ChangeJobRequest:
 		err = sealLogins(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetJob(), q.GetImageLogins())
 	case *musterv1.SubmitJobRequest:
 		err = sealJob(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec(), s.rules())
+		for _, role := range q.GetSpec().GetRoles() {
+			s.sealVariables(ctx, q.Spec.Job, role.GetWorld().GetExec())
+		}
 	case *musterv1.RestartRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetWorld(), q.GetExec())
+		s.sealVariables(ctx, q.GetWorld(), q.GetExec())
 	case *musterv1.JoinRequest:
 		if token, err := tlsconf.ParseToken(q.Pass); err == nil {
 			run, _ := token.Run()
@@ -57,6 +62,39 @@ func seal(secret *tlsconf.Secret, from tlsconf.Peer, world string, exec *musterv
 		}
 	}
 	return nil
+}
+
+// submitDirVariable is in nearly every program. It repeats the working directory, so it needs no
+// ciphertext.
+const submitDirVariable = "MUSTER_SUBMIT_DIR"
+
+// sealVariables encrypts the ordinary variables of a program, if the cluster is secured. It must
+// follow seal, which refuses the ciphertexts that a client has sent.
+func (s *Server) sealVariables(ctx context.Context, name string, exec *musterv1.Exec) {
+	staysPlain := func(v *musterv1.Label) bool {
+		return v.GetValue() == "" || v.Key == submitDirVariable || fsm.MustStayPlain(v)
+	}
+	needsSeal := slices.ContainsFunc(exec.GetVariables(), func(v *musterv1.Label) bool { return !staysPlain(v) })
+	if !needsSeal || connOf(ctx).remote.Peer.Plain() || s.rules() < fsm.VariablesAreSealed {
+		return
+	}
+	s.local(func(st *fsm.State) { needsSeal = st.Security().GetSecured() && !st.StoresVariables(name, exec) })
+	if !needsSeal {
+		return
+	}
+	exec.Variables = slices.DeleteFunc(exec.Variables, func(v *musterv1.Label) bool {
+		if staysPlain(v) {
+			return false
+		}
+		at, isOverridden := slices.BinarySearchFunc(exec.Secrets, v.Key, func(secret *musterv1.SecretVariable, name string) int {
+			return cmp.Compare(secret.GetName(), name)
+		})
+		if !isOverridden {
+			exec.Secrets = slices.Insert(exec.Secrets, at, sealed(s.cfg.Keys.Current(), name, v.Key, []byte(v.Value)))
+			exec.Secrets[at].IsPlain = true
+		}
+		return true
+	})
 }
 
 // sealLogins encrypts logins as the secret variables that they are to become.
@@ -158,7 +196,7 @@ func (s *Server) reseal(ctx context.Context, security *musterv1.Security) error 
 		world := cmp.Or(r.Before.SealedFor, r.World)
 		if value, ok := from.Open(world, r.Before.Name, r.Before.Sealed); ok {
 			r.After = sealed(to, world, r.Before.Name, value)
-			r.After.SealedFor = r.Before.SealedFor
+			r.After.SealedFor, r.After.IsPlain = r.Before.SealedFor, r.Before.IsPlain
 			changes = append(changes, r)
 		}
 	}

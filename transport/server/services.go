@@ -145,7 +145,7 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 	var isHidden bool
 	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
 		resp, next = st.Explain(r, q)
-		isHidden = r.PermitPrivate("read", st.Record(r, q.GetWorld(), 0)) != nil
+		isHidden = st.PermitRead(r, "read", st.Record(r, q.GetWorld(), 0)) != nil
 	})
 	if err != nil {
 		return nil, err

@@ -87,7 +87,10 @@ func (v *systemService) readEvents(
 		next = st.Watch(r, q)
 		more = next.Number < st.Number() && next.Number > q.From
 	})
-	adviseEach(v.s, next.GetEvents())
+	if len(next.GetEvents()) > 0 {
+		v.s.readerOf(callerOf(ctx)).Conceal(next)
+		adviseEach(v.s, next.Events)
+	}
 	return next, more, err
 }
 

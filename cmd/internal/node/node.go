@@ -228,7 +228,7 @@ func (n *Node) assemble() {
 	}
 	n.system.SignPosts(cmp.Or(cfg.PostKeys, cfg.Keys).WebhookKeys)
 	n.system.CheckSpaceWith(n.checkSpaceForRestore)
-	n.system.RewordPosts(n.server.AdviseEvents)
+	n.system.RewordPosts(n.server.AdaptNotice)
 	if cfg.Poster != nil {
 		n.system.PostThrough(cfg.Poster)
 	}

@@ -49,6 +49,8 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 	header += textIf(stopsIdle, " STOP-IDLE-AFTER")
 	hasDefaults := slices.ContainsFunc(teams, func(team *musterv1.TeamView) bool { return fsm.HasDefaultResources(team.GetLimits()) })
 	header += textIf(hasDefaults, " CPUS-PER-GPU MEMORY-PER-GPU MEMORY-PER-CPU")
+	anyShares := slices.ContainsFunc(teams, func(team *musterv1.TeamView) bool { return team.GetLimits().GetShareOutput() })
+	header += textIf(anyShares, " SHARE-OUTPUT")
 	for _, team := range teams {
 		l := team.GetLimits()
 		if l == nil {
@@ -70,6 +72,9 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 				textIf(l.DefaultMilliCpusPerGpu != 0, CPUsText(uint64(l.DefaultMilliCpusPerGpu))),
 				textIf(l.DefaultMemoryBytesPerGpu != 0, MemoryText(l.DefaultMemoryBytesPerGpu)),
 				textIf(l.DefaultMemoryBytesPerCpu != 0, MemoryText(l.DefaultMemoryBytesPerCpu)))
+		}
+		if anyShares {
+			row = append(row, textIf(l.ShareOutput, "yes"))
 		}
 		rows = append(rows, row)
 	}

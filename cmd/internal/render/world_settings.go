@@ -62,6 +62,8 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(exec.GetMpirun(), "Mpirun", "only rank 0 runs the program")
 	add(exec.GetSteps(), "Steps", "only rank 0 runs the program, which starts tasks on all hosts")
 	add(exec.GetScript() != "", "Stored script", exec.GetScript())
+	pin := exec.GetPinnedScript()
+	add(pin != nil, "Script", fmt.Sprintf("%s as submitted (%d stored bytes from offset %d)", pin.GetWord(), pin.GetSize(), pin.GetOffset()))
 	add(exec.GetJax(), "JAX", "yes")
 	add(exec.GetNoTorchrun(), "No torchrun", "the program starts its own workers")
 	add(exec.GetStandby(), "Standby", "yes")
@@ -89,7 +91,8 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.Ulimits != nil, "Ulimits", fsm.PrintUlimits(spec.Ulimits))
 	add(spec.Environment != nil, "Environment", "the submitter's, encrypted")
 	for _, v := range exec.GetSecrets() {
-		add(!isImageLogin(exec, v), "Secret variable", v.GetName())
+		add(v.GetIsPlain(), "Encrypted variable", v.GetName())
+		add(!v.GetIsPlain() && !isImageLogin(exec, v), "Secret variable", v.GetName())
 	}
 	return pairs
 }

@@ -95,7 +95,7 @@ func (w *World) diff(to *World) string {
 		differs("spec differs", w.Spec, to.Spec),
 		differs("timeouts differ", w.Timeouts, to.Timeouts),
 		differs("hold or begin time differs", w.Deferral, to.Deferral),
-		// Omits 106 fields: the records only wrap the labels for the comparison.
+		// Omits 107 fields: the records only wrap the labels for the comparison.
 		differs("labels differ", &musterv1.WorldRecord{Labels: w.Labels}, &musterv1.WorldRecord{Labels: to.Labels}),
 		transition("owner ", w.Owner, to.Owner),
 		w.members.diff(to.members),

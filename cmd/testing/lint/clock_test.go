@@ -29,6 +29,7 @@ var wallClockReaders = []string{
 	"cmd/internal/cli/batch/job_row.go", "cmd/internal/cli/batch/sacct_times.go",
 	"cmd/internal/cli/batch/scontrol_update.go", "cmd/internal/cli/specflags/begin.go", "cmd/internal/slurm/moments.go",
 	"cmd/internal/child/keeper/output/times.go", "cmd/internal/host/logs/excerpt.go", "system/output/hosts.go", "transport/client/host_output.go",
+	"cmd/internal/host/logs/kept.go", "cmd/internal/child/keeper/keeper_script.go",
 	"cmd/internal/host/series/series.go", "system/output/stats.go",
 	"cmd/internal/cli/admin/usage.go", "cmd/internal/node/mail/message.go", "system/scheduler/drains.go",
 	"cmd/testing/e2e/workload/holds.go", "cmd/testing/e2e/workload/greedy_draw.go",

@@ -28,13 +28,14 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "host/statedir/spares.go":         2, // its directory
 		in + "host/statedir/removal.go":        1, // a directory that is being deleted
 		in + "host/uploads/store.go":           2, // the note of a copy, which is valid only in this boot; a deleted copy
+		in + "host/uploads/results.go":         2, // a probe of the clock; results, which are found under either name
 		in + "host/statedir/shared.go":         1, // the user of a program, which ends with its machine
 		in + "host/statedir/lease.go":          1, // the page of the keepers, which ends with its machine
 		in + "host/images/files.go":            1, // an evicted image, whose note is durably gone
 		in + "host/images/local.go":            1, // the files of a container, which ends with its machine
 		in + "host/logins/socket.go":           1, // a socket, which ends with its machine
 		in + "host/logs/logs.go":               4, // logs, with their markers and series
-		child + "keeper/output/log.go":         1, // the rotation of a log
+		child + "keeper/output/log.go":         3, // the rotation of a log
 		child + "keeper/output/times.go":       1,
 
 		"cmd/testing/e2e/simulation/host_uploads.go":   2, // the model of an unpacked copy

@@ -87,7 +87,7 @@ var rules = []rule{
 	command("submit", cli+"attend", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch", in+"slurm"),
 	command("batch", cli+"attend", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm", child+"batchnode", child+"keeper"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", in+"slurm"),
-	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", child+"sshd", "golang.org/x/crypto/ssh"),
+	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/output/bounds", "system/webhook", child+"sshd", "golang.org/x/crypto/ssh"),
 	command("admin", cli+"base", cli+"lookup", in+"raftlog", in+"statefile", "system/migrate", "system/webhook"),
 	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", child+"keeper", child+"mpirun", in+"slurm",
 		"raftnode/storage", "system/webhook"),
@@ -115,7 +115,7 @@ var rules = []rule{
 	// None of these imports fsm or raftnode, so an agent contains no server.
 	hostPart("agent", host+"**", child+"puller", sys+"peer", sys+"proc", sys+"pythonpath", sys+"cgroup", child+"container", child+"mpirun", in+"slurm", child+"batchnode", child+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
 	hostPart("logins", sys+"peer", "transport/client", "transport/loginsocket", "transport/rpcstatus"),
-	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
+	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "system/output/bounds", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("series", "system/output/bounds"),
 	hostPart("logs", host+"series", sys+"atomicfile", "system/output/bounds", "transport/client"),
@@ -173,7 +173,8 @@ var rules = []rule{
 			"github.com/creack/pty",
 		},
 	},
-	{packages: []string{sys + "atomicfile", sys + "pythonpath", in + "console", "system/output/bounds"}, may: []string{"std"}},
+	{packages: []string{sys + "atomicfile", sys + "pythonpath", in + "console"}, may: []string{"std"}},
+	{packages: []string{"system/output/bounds"}, may: []string{"proto/muster/v1", "std"}},
 
 	// The tests of users import this. It has no agent, since that needs the keeper's binary.
 	{

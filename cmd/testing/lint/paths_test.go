@@ -29,15 +29,15 @@ var countedPackages = []string{
 var pathCalls = map[string]int{
 	// The agent's own directories, configuration and tools. No user can change a name on the way.
 	"agent/check": 1, "agent/fitness": 3, "agent/script": 1, "agent/shell": 1,
-	"logs/copy": 5, "logs/excerpt": 3, "logs/logs": 22, "logs/series": 2,
+	"logs/copy": 5, "logs/excerpt": 3, "logs/logs": 19, "logs/origin": 3, "logs/series": 2,
 	"logs/powercut": 1, "logs/stored": 5, "logs/tracker": 3, "machine/accounts": 2, "machine/disk": 10, "machine/disk_linux": 3,
-	"machine/local": 13, "machine/local_keepers": 1, "machine/local_run_files": 12, "scratch/cleaner": 6, "scratch/scratch": 5,
+	"machine/local": 13, "machine/local_keepers": 1, "machine/local_run_files": 16, "scratch/cleaner": 6, "scratch/scratch": 5,
 	"logins/socket": 10, "statedir/shared": 3, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 4,
 	"images/blobs": 4, "images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 4,
 	"collectives/watch": 4, "cores/topology": 2, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,
 	"keeper/keeper_requests": 1, "keeper/keeper_shell": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
-	"keeper/output/ending": 5, "keeper/output/log": 6, "keeper/output/times": 2,
+	"keeper/output/ending": 5, "keeper/output/log": 8, "keeper/output/times": 2,
 
 	// Files of the kernel. No link of a user's process is followed, and proc.Read reads
 	// those that can hang.
@@ -52,7 +52,7 @@ var pathCalls = map[string]int{
 	"proc/descendants": 3, "proc/reader": 1, "proc/table": 3, "proc/usage": 1,
 
 	// Directories that users can change, which are entered with userpath.OpenBelow alone.
-	"machine/disk_remove":     6,
+	"machine/disk_changes": 2, "machine/disk_remove": 6,
 	"keeper/caller_user_dirs": 2, "keeper/shared_locks": 2, "keeper/shared_user_dirs": 1, "keeper/shm/remove_linux": 5,
 	"keeper/shm/search_linux": 6,
 

@@ -85,7 +85,12 @@ class Listing:
                 never_travels = found.name == ".git" or is_directory and found.name.endswith(".muster")
                 if never_travels or ignores.matches(found.path, is_directory):
                     continue
-                self._add(name := os.path.join(directory, found.name))
+                name = os.path.join(directory, found.name)
+                if found.is_file(follow_symlinks=False) and ignores.withholds(found.path):
+                    remedy = f"pass them with secret_env, or add !{found.name} to {MUSTER_IGNORE}"
+                    self._note(f"{name!r} is not uploaded, since it may have credentials; {remedy}")
+                    continue
+                self._add(name)
                 if is_directory:
                     yield name, ignores
 

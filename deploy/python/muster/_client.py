@@ -22,9 +22,10 @@ from ._input import Duration, StrPath, addresses, local_path, seconds, text
 from ._job import Job
 from ._job_set import JobSet
 from ._job_spec import job_request
-from ._logs import LogLine, Reader
+from ._logs import LogLine, Reader, forgotten_lines
 from ._owner import RankTransport
 from ._resources import DEFAULT_GRACE, Default, Span, default_resources, duration_ns, grace_ns, limit_ns, since_ms
+from ._script import pin_scripts
 from ._settings import MoreSettings, Procs, SubmitSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, NUMBER_PROBE, Transport, pauses
 from ._upload import Progress, upload_directory
@@ -161,8 +162,8 @@ class Client:
         The program also gets your umask and soft limits, unless export is "NONE".
         In name, %j stands for the job's number. log_file, such as "logs/%x-%r.out", also gets the output: %x is the name, %j the
         number, %r the rank and %a the task. requeue_at_limit is how often the job queues again at its time limit.
-        error_file gets the standard error instead. store_script stores the command's script with the job, so that later edits
-        have no effect. The copy runs from another directory, so the script's own directory is not in sys.path.
+        error_file gets the standard error instead. The command's script runs as it is now, even if you edit it later.
+        store_script=False runs the file as it is at each start. With True, hosts need no file, but run it from another directory.
         The other keywords are those of create_world: see help(muster.WorldSettings).
 
         upload is a directory to snapshot for the program, without the files that .gitignore and .musterignore exclude.
@@ -186,6 +187,7 @@ class Client:
         request = _submit.submit_request(command, name, upload, export, settings)
         pin_images(self, [request.spec])
         _submit.keep_environment_private(self, request.spec, export is not None)
+        pin_scripts(self, request.spec, [request.spec.exec])
         if upload is not None:
             request.spec.upload.CopyFrom(upload_directory(self._transport, upload, self.timeout, on_progress))
         _names.add_submitter(request)
@@ -205,6 +207,7 @@ class Client:
         request, uploads = job_request({} if job is None else job, keys)
         pin_images(self, (role.world for role in request.spec.roles))
         _submit.keep_environment_private(self, request.spec, keys.get("export", (job or {}).get("export")) is not None)
+        pin_scripts(self, request.spec, [role.world.exec for role in request.spec.roles])
         sent = {path: upload_directory(self._transport, path, self.timeout, on_progress) for path in dict.fromkeys(uploads) if path}
         for role, path in zip(request.spec.roles, uploads):
             if path:
@@ -295,7 +298,13 @@ class Client:
                 return of_world(_names.only_world(job), 0)
             return self._handle(job).logs(follow=follow, lines=lines, on_note=on_note)
 
-        return _names.on_world(self, world, of_world, of_job)
+        try:
+            return _names.on_world(self, world, of_world, of_job)
+        except NotFound:
+            request = api.LogsRequest(world=_names.full_name(self, world), rank=rank, generation=generation, last_lines=lines)
+            if attempt or (forgotten := forgotten_lines(self._transport, request, self.timeout, on_note)) is None:
+                raise
+            return forgotten
 
     def stats(
         self, world: str | int, rank: int | None = None, *, last: Span = 0, points: int = 0, generation: int = 0,

@@ -12,6 +12,8 @@ from ._errors import ConfigError, UploadError
 
 MUSTER_IGNORE = ".musterignore"
 _MAX_BYTES = 1 << 20
+# Other programs keep passwords and keys in these. Servers and backups store archives without encryption.
+_CREDENTIAL_FILE = re.compile(r"\.env(\..+)?|\.envrc|\.netrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|ecdsa|ed25519)")
 # pathspec also matches the content of a matching directory, so "!src/" would bring back src/a.log.
 # Git does not. Patterns and paths therefore get a last element that no real path has.
 _END = "/\0"
@@ -66,13 +68,23 @@ class Ignores:
 
     def matches(self, path: str, is_directory: bool) -> bool:
         """Report whether an entry stays behind, given that its directory does not."""
-        name = os.path.basename(path)
-        for pattern in reversed(self.git + self.muster):  # the last match counts
-            applies = (is_directory or not pattern.only_directories) and path.startswith(pattern.base or "")
-            if applies and pattern.regex.search((path[len(pattern.base) :] if pattern.base else name) + _END):
-                return pattern.ignores
         # Bytecode is valid only for the times that its sources have here, and each run could change the hash.
-        return is_directory and name == "__pycache__"
+        is_bytecode = is_directory and os.path.basename(path) == "__pycache__"
+        return _decide(self.git + self.muster, path, is_directory, default=is_bytecode)
+
+    def withholds(self, path: str) -> bool:
+        """Report whether a file stays behind because its name suggests credentials. "!.env" in .musterignore lets one travel."""
+        name = os.path.basename(path)
+        is_suspect = _CREDENTIAL_FILE.fullmatch(name) is not None and not name.endswith((".example", ".sample", ".template"))
+        return is_suspect and _decide(self.muster, path, False, default=True)
+
+
+def _decide(patterns: tuple[_Pattern, ...], path: str, is_directory: bool, default: bool) -> bool:
+    for pattern in reversed(patterns):  # the last match counts
+        applies = (is_directory or not pattern.only_directories) and path.startswith(pattern.base or "")
+        if applies and pattern.regex.search((path[len(pattern.base) :] if pattern.base else os.path.basename(path)) + _END):
+            return pattern.ignores
+    return default
 
 
 def _is_repository(directory: str) -> bool:

@@ -12,7 +12,7 @@ from ._caller import Caller
 from ._errors import NotFound, Timeout
 from ._handle import ENDED
 from ._job import MAX_FOLLOWED, max_size
-from ._logs import LogLine, Reader, read_patiently, warn
+from ._logs import LogLine, Reader, forgotten_lines, read_patiently, warn
 from ._transport import pauses
 
 _R = TypeVar("_R")
@@ -37,13 +37,14 @@ class JobReader:
         self._job, self._client, self._follow, self._deadline = job, job._client, follow, deadline
         self._on_note = on_note or warn
         self._newest = 0  # the greatest generation among the worlds so far
-        self._seen = 0  # their number
+        self._seen: set[str] = set()  # their names
 
     def lines(self, last_lines: int | None) -> Iterator[LogLine]:
         """Yield the lines of the latest world of each replica, and to follow, those of all later worlds."""
         job, pause = self._job._view(self._call), pauses(0.01, 0.25)
         latest = {world.world: world for world in self._new_worlds(job)}
         readers = [self._reader(world, last_lines) for world in latest.values()]
+        yield from self._forgotten(job, last_lines)
         while not self._follow and readers:
             yield from self._page(readers[0])
             if not readers[0].more:
@@ -60,8 +61,18 @@ class JobReader:
                 self._client._transport.closed.wait(next(pause))
             job = self._job._view(self._call)  # first: if it has ended, no world can follow those that are listed now
             readers += [self._reader(world, None) for world in self._new_worlds(job)]
-        if (missed := sum(role.completed + role.failed for role in job.roles) - self._seen) > 0:
-            self._on_note(f"the output of {missed} tasks or replicas is missing: see the settings ended-worlds and retention")
+        yield from self._forgotten(job, None if self._follow else last_lines)
+
+    def _forgotten(self, job: api.JobView, last_lines: int | None) -> Iterator[LogLine]:
+        """Yield the lines of the worlds that the cluster has dropped before they were listed."""
+        if sum(role.completed + role.failed + role.running for role in job.roles) <= len(self._seen):
+            return
+        request = api.LogsRequest(world=job.job, generation=job.generation, last_lines=last_lines)
+        seen = set(self._seen)
+        for line in forgotten_lines(self._client._transport, request, self._client.timeout, self._on_note) or ():
+            if line.world not in seen:
+                self._seen.add(line.world)
+                yield line
 
     def _call(self, request: api.Request[_R]) -> _R:
         if not self._follow:
@@ -72,7 +83,7 @@ class JobReader:
         """Return the worlds that were created since the last call, by role, replica and age."""
         found = [world for world in self._newer_worlds() if world.replica.generation == job.generation]
         self._newest = max([self._newest, *(world.generation for world in found)])
-        self._seen += len(found)
+        self._seen.update(world.world for world in found)
         roles = [role.name for role in job.roles]
         return sorted(found, key=lambda world: (roles.index(world.replica.role), world.replica.number, world.generation))
 
@@ -103,5 +114,8 @@ class JobReader:
         try:
             page = self._call(reader.request)
         except NotFound:
-            page = api.LogsResponse(ended=True, notes=["its record was dropped before its output was read"])
+            page = api.LogsResponse(ended=True, notes=["its record was dropped while its output was read; read it again"])
+            if not reader.has_read:
+                self._seen.discard(reader.request.world)  # _forgotten reads it
+                page = api.LogsResponse(ended=True)
         return reader.take(page, self._follow)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar, cast
 
 from . import api
-from ._errors import Timeout, Unavailable
+from ._errors import Refused, Timeout, Unavailable
 from ._transport import Transport, pauses
 
 _R = TypeVar("_R")
@@ -60,8 +60,9 @@ class Reader:
         self._transport, self.request, self._timeout = transport, request, timeout
         self._on_note = on_note or warn
         self._noted: set[str] = set()
-        self._unfinished: dict[int, bytes] = {}  # by rank
+        self._unfinished: dict[tuple[str, int], bytes] = {}  # by world and rank
         self.more = self.ended = False  # as of the last page
+        self.has_read = False  # any output
 
     def lines(self, page: api.LogsResponse, follow: bool, deadline: float = math.inf) -> Iterator[LogLine]:
         """Yield the lines of the first page, and of those after it."""
@@ -83,7 +84,8 @@ class Reader:
         """Yield the lines that a page completes, and move the request past it."""
         self._pass_notes(page)
         for chunk in page.chunks:
-            if not follow and chunk.rank not in self._unfinished:  # the rank before is complete
+            self.has_read = True
+            if not follow and self._source(chunk) not in self._unfinished:  # the rank before is complete
                 yield from self._flush()
             yield from self._split(chunk)
         self.request.cursor, self.more, self.ended = page.cursor, page.more, not page.more and (page.ended or not follow)
@@ -96,8 +98,12 @@ class Reader:
                 self._noted.add(note)
                 self._on_note(note)
 
+    def _source(self, chunk: api.LogsResponse.Chunk) -> tuple[str, int]:
+        return chunk.world or self.request.world, chunk.rank
+
     def _split(self, chunk: api.LogsResponse.Chunk) -> Iterator[LogLine]:
-        lines = (self._unfinished.pop(chunk.rank, b"") + chunk.data).splitlines(keepends=True)
+        world, rank = source = self._source(chunk)
+        lines = (self._unfinished.pop(source, b"") + chunk.data).splitlines(keepends=True)
         # A final CR waits too, since an LF may follow it.
         rest = lines.pop() if lines and not lines[-1].endswith(b"\n") else b""
         if len(rest) > _MAX_LINE:
@@ -105,12 +111,26 @@ class Reader:
             lines.append(rest[:whole])
             rest = rest[whole:]
         if rest:
-            self._unfinished[chunk.rank] = rest
-        return (LogLine(chunk.rank, line, self.request.world) for line in lines)
+            self._unfinished[source] = rest
+        return (LogLine(rank, line, world) for line in lines)
 
     def _flush(self) -> Iterator[LogLine]:
         unfinished, self._unfinished = self._unfinished, {}
-        return (LogLine(rank, rest, self.request.world) for rank, rest in sorted(unfinished.items()))
+        return (LogLine(rank, rest, world) for (world, rank), rest in sorted(unfinished.items()))
+
+
+def forgotten_lines(
+    transport: Transport, request: api.LogsRequest, timeout: float, on_note: Callable[[str], object] | None
+) -> Iterator[LogLine] | None:
+    """Return the output of the worlds that only hosts still have; None if there is none, or if the cluster cannot read it."""
+    request.forgotten = True
+    try:
+        page = transport.call(request, timeout)
+    except Refused as refused:
+        if refused.reason in (api.REASON_NOT_FOUND, api.REASON_UNSUPPORTED):
+            return None
+        raise
+    return Reader(transport, request, timeout, on_note).lines(page, follow=False) if page.chunks or page.more else None
 
 
 def warn(note: str) -> None:

@@ -1,4 +1,4 @@
-"""The script that store_script stores with a job. The rules are those of `muster submit --store-script`."""
+"""The script that is stored or pinned with a job. The rules are those of `muster submit`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Iterator, Sequence
 
 from . import api
+from ._caller import Caller, is_open
 from ._environment import MAX_BYTES
 from ._input import StrPath, local_path
 
@@ -17,6 +18,8 @@ _MAX_PLAIN = 4 << 10  # a shorter script is not worth compressing
 _ENDINGS = ".py", ".bash", ".R", ".jl", ".pl", ".sh", ".sbatch", ".slurm"
 _SHELL = re.compile(r"(ba|da|k|z|t?c)?sh")
 _LAUNCHERS = "torchrun", "accelerate", "deepspeed", "mpirun", "mpiexec"
+_INTERPRETER = re.compile(r"python[\d.]*|pypy3?|uv|Rscript|julia|perl|(ba|da|k|z|t?c)?sh|torchrun|accelerate|deepspeed")
+_RULES_WITH_PINS = 8
 
 
 def add_script(spec: api.WorldSpec, upload: StrPath | None) -> None:
@@ -39,6 +42,44 @@ def add_script(spec: api.WorldSpec, upload: StrPath | None) -> None:
         _check_size(spec.environment)
         return
     raise ValueError("cannot use store_script: the command does not name a readable local script; give one, such as ./job.sh")
+
+
+def mark_script(program: api.Exec) -> None:
+    """Name the script that a program must run as it is now, if it has one. pin_scripts completes that."""
+    command = [program.program, *program.args]
+    for word in _candidates(command):
+        before = [os.path.basename(earlier) for earlier in command[: command.index(word)]]
+        # Any other program, such as pytest or cp, may give the name of the file a meaning.
+        is_run = not before or any(map(_INTERPRETER.fullmatch, before)) and "pytest" not in before
+        if not is_run or _INTERPRETER.fullmatch(os.path.basename(word)):
+            continue
+        # An upload is a copy anyway, and an image has other files. mpirun starts the script on hosts that may lack a copy.
+        is_local = not program.HasField("image") if os.path.isabs(word) else bool(program.working_directory)
+        if is_local and not program.mpirun:
+            program.pinned_script.word = word
+        return
+
+
+def pin_scripts(client: Caller, spec: api.WorldSpec | api.JobSpec, programs: Sequence[api.Exec]) -> None:
+    """Put the content of the marked scripts into a spec's environment, or remove the marks if the cluster cannot keep it."""
+    contents: list[tuple[api.Exec, str, bytes]] = []
+    for program in programs:
+        word = program.pinned_script.word
+        program.ClearField("pinned_script")
+        content = _read(os.path.join(program.working_directory, word)) if word else None
+        if content and (b"\0" not in content or content.startswith(b"#!")):
+            contents.append((program, word, content))
+    if not contents or is_open(client) or client.call(api.FindLeaderRequest()).machine_version < _RULES_WITH_PINS:
+        return
+    whole = b"".join(dict.fromkeys(content for _, _, content in contents))  # roles often share a script
+    packed = _pack(whole)
+    if spec.environment.script or len(whole) > MAX_SCRIPT or len(spec.environment.variables) + len(packed) > MAX_BYTES:
+        why = "it is too large, or another role has store_script"
+        warnings.warn(f"an edit of the script changes the job until it has started: {why}", RuntimeWarning, stacklevel=3)
+        return
+    spec.environment.script = packed
+    for program, word, content in contents:
+        program.pinned_script.CopyFrom(api.PinnedScript(word=word, offset=whole.index(content), size=len(content)))
 
 
 def _candidates(command: Sequence[str]) -> Iterator[str]:

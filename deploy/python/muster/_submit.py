@@ -17,7 +17,7 @@ from ._image import image_stem
 from ._input import StrPath, join_path, local_path, text, working_directory
 from ._job import Job, report
 from ._job_set import JobSet
-from ._script import add_script
+from ._script import add_script, mark_script
 from ._settings import SubmitSettings, from_text, to_words, upsert_request
 from ._ulimits import add_ulimits
 
@@ -49,7 +49,7 @@ def submit_request(
     log_file, requeues = settings.pop("log_file", None), settings.pop("requeue_at_limit", None)
     if log_file == "":
         raise ValueError("cannot use log_file: it is empty; give a file, such as 'logs/%x-%r.out'")
-    error_file, store_script = settings.pop("error_file", None), settings.pop("store_script", False)
+    error_file, store_script = settings.pop("error_file", None), settings.pop("store_script", None)
     if error_file == "":
         raise ValueError("cannot use error_file: it is empty; give a file, such as 'logs/%x-%r.err'")
     hold, begin = settings.pop("hold", False), settings.pop("begin", None)
@@ -74,6 +74,8 @@ def submit_request(
         request.spec.environment.CopyFrom(environment)
     if store_script:
         add_script(request.spec, upload)
+    elif store_script is None:
+        mark_script(program)
     return request
 
 

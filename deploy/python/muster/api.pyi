@@ -367,7 +367,14 @@ class Exec(Message):
     script: b.str
     image: Image
     watch_collectives: b.bool
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ..., steps: b.bool | None = ..., script: b.str | None = ..., image: Image | None = ..., watch_collectives: b.bool | None = ...) -> None: ...
+    pinned_script: PinnedScript
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ..., steps: b.bool | None = ..., script: b.str | None = ..., image: Image | None = ..., watch_collectives: b.bool | None = ..., pinned_script: PinnedScript | None = ...) -> None: ...
+
+class PinnedScript(Message):
+    word: b.str
+    offset: b.int
+    size: b.int
+    def __init__(_self, *, word: b.str | None = ..., offset: b.int | None = ..., size: b.int | None = ...) -> None: ...
 
 class Image(Message):
     name: b.str
@@ -388,7 +395,8 @@ class SecretVariable(Message):
     sealed: b.bytes
     fingerprint: b.str
     sealed_for: b.str
-    def __init__(_self, *, name: b.str | None = ..., value: b.bytes | None = ..., sealed: b.bytes | None = ..., fingerprint: b.str | None = ..., sealed_for: b.str | None = ...) -> None: ...
+    is_plain: b.bool
+    def __init__(_self, *, name: b.str | None = ..., value: b.bytes | None = ..., sealed: b.bytes | None = ..., fingerprint: b.str | None = ..., sealed_for: b.str | None = ..., is_plain: b.bool | None = ...) -> None: ...
 
 class RestartPolicy(Message):
     Ranks: _Enum
@@ -735,7 +743,8 @@ class WorldDrop(Message):
     created: b.int
     displaced: b.bool
     age_ns: b.int
-    def __init__(_self, *, created: b.int | None = ..., displaced: b.bool | None = ..., age_ns: b.int | None = ...) -> None: ...
+    part_deleted: b.bool
+    def __init__(_self, *, created: b.int | None = ..., displaced: b.bool | None = ..., age_ns: b.int | None = ..., part_deleted: b.bool | None = ...) -> None: ...
 
 class Replica(Message):
     job: b.str
@@ -1217,7 +1226,8 @@ class AccessRecord(Message):
     until_unix_ms: b.int
     login_serial: b.int
     bar_lifted: b.bool
-    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., credential: Credential | None = ..., invitation: Invitation | None = ..., certificate: b.str | None = ..., fingerprint: b.str | None = ..., until_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., invited_by: t.Iterable[b.str] | None = ..., revoked_by: b.str | None = ..., revoked: b.int | None = ..., lasting: b.bool | None = ..., host: b.str | None = ..., until_unix_ms: b.int | None = ..., login_serial: b.int | None = ..., bar_lifted: b.bool | None = ...) -> None: ...
+    account_id: b.int
+    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., credential: Credential | None = ..., invitation: Invitation | None = ..., certificate: b.str | None = ..., fingerprint: b.str | None = ..., until_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., invited_by: t.Iterable[b.str] | None = ..., revoked_by: b.str | None = ..., revoked: b.int | None = ..., lasting: b.bool | None = ..., host: b.str | None = ..., until_unix_ms: b.int | None = ..., login_serial: b.int | None = ..., bar_lifted: b.bool | None = ..., account_id: b.int | None = ...) -> None: ...
 
 class Invitation(Message):
     credential: Credential
@@ -1757,20 +1767,43 @@ class LogsRequest(Request[LogsResponse]):
     cursor: b.bytes
     around_failure: b.bool
     at_unix_ms: b.int
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., attempt: b.int | None = ..., last_lines: b.int | None = ..., cursor: b.bytes | None = ..., around_failure: b.bool | None = ..., at_unix_ms: b.int | None = ...) -> None: ...
+    forgotten: b.bool
+    results: b.bool
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., attempt: b.int | None = ..., last_lines: b.int | None = ..., cursor: b.bytes | None = ..., around_failure: b.bool | None = ..., at_unix_ms: b.int | None = ..., forgotten: b.bool | None = ..., results: b.bool | None = ...) -> None: ...
 
 class LogsResponse(Message):
     class Chunk(Message):
         rank: b.int
         data: b.bytes
         unix_ms: b.int
-        def __init__(_self, *, rank: b.int | None = ..., data: b.bytes | None = ..., unix_ms: b.int | None = ...) -> None: ...
+        world: b.str
+        def __init__(_self, *, rank: b.int | None = ..., data: b.bytes | None = ..., unix_ms: b.int | None = ..., world: b.str | None = ...) -> None: ...
     chunks: t.MutableSequence[LogsResponse.Chunk]
     cursor: b.bytes
     more: b.bool
     ended: b.bool
     notes: t.MutableSequence[b.str]
-    def __init__(_self, *, chunks: t.Iterable[LogsResponse.Chunk] | None = ..., cursor: b.bytes | None = ..., more: b.bool | None = ..., ended: b.bool | None = ..., notes: t.Iterable[b.str] | None = ...) -> None: ...
+    results: t.MutableSequence[KeptFiles]
+    def __init__(_self, *, chunks: t.Iterable[LogsResponse.Chunk] | None = ..., cursor: b.bytes | None = ..., more: b.bool | None = ..., ended: b.bool | None = ..., notes: t.Iterable[b.str] | None = ..., results: t.Iterable[KeptFiles] | None = ...) -> None: ...
+
+class KeptFiles(Message):
+    world: b.str
+    rank: b.int
+    written_unix_ms: b.int
+    generation: b.int
+    serial: b.int
+    machine: b.str
+    directory: b.str
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., written_unix_ms: b.int | None = ..., generation: b.int | None = ..., serial: b.int | None = ..., machine: b.str | None = ..., directory: b.str | None = ...) -> None: ...
+
+class KeptFilesQuery(Message):
+    cluster_id: b.str
+    job: b.int
+    owner: b.str
+    world: b.str
+    rank: b.int
+    results: b.bool
+    def __init__(_self, *, cluster_id: b.str | None = ..., job: b.int | None = ..., owner: b.str | None = ..., world: b.str | None = ..., rank: b.int | None = ..., results: b.bool | None = ...) -> None: ...
 
 class DumpRequest(Request[DumpResponse]):
     world: b.str
@@ -1816,7 +1849,9 @@ class LogsCursor(Message):
     following: b.bool
     open: b.bool
     overflowed: b.bool
-    def __init__(_self, *, generation: b.int | None = ..., positions: t.Iterable[LogsCursor.Position] | None = ..., rank: b.int | None = ..., until: b.int | None = ..., following: b.bool | None = ..., open: b.bool | None = ..., overflowed: b.bool | None = ...) -> None: ...
+    log: KeptFiles
+    offset: b.int
+    def __init__(_self, *, generation: b.int | None = ..., positions: t.Iterable[LogsCursor.Position] | None = ..., rank: b.int | None = ..., until: b.int | None = ..., following: b.bool | None = ..., open: b.bool | None = ..., overflowed: b.bool | None = ..., log: KeptFiles | None = ..., offset: b.int | None = ...) -> None: ...
 
 class OutputRun(Message):
     world: b.str
@@ -1850,7 +1885,8 @@ class OutputQuery(Message):
     dump: b.bool
     participants: b.bool
     series: SeriesAxis
-    def __init__(_self, *, id: b.int | None = ..., run: OutputRun | None = ..., offset: b.int | None = ..., last_lines: b.int | None = ..., until_unix_ms: b.int | None = ..., dump: b.bool | None = ..., participants: b.bool | None = ..., series: SeriesAxis | None = ...) -> None: ...
+    kept: KeptFilesQuery
+    def __init__(_self, *, id: b.int | None = ..., run: OutputRun | None = ..., offset: b.int | None = ..., last_lines: b.int | None = ..., until_unix_ms: b.int | None = ..., dump: b.bool | None = ..., participants: b.bool | None = ..., series: SeriesAxis | None = ..., kept: KeptFilesQuery | None = ...) -> None: ...
 
 class SeriesAxis(Message):
     from_unix_ms: b.int
@@ -1881,7 +1917,8 @@ class HostOutput(Message):
     fates: LogFatesQuery
     participants: t.MutableSequence[Participant]
     series: Series
-    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ..., fates: LogFatesQuery | None = ..., participants: t.Iterable[Participant] | None = ..., series: Series | None = ...) -> None: ...
+    kept: t.MutableSequence[KeptFiles]
+    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ..., fates: LogFatesQuery | None = ..., participants: t.Iterable[Participant] | None = ..., series: Series | None = ..., kept: t.Iterable[KeptFiles] | None = ...) -> None: ...
 
 class TailsReceipt(Message):
     seq: b.int
@@ -1894,7 +1931,8 @@ class LogFatesQuery(Message):
         generation: b.int
         created: b.int
         cluster_id: b.str
-        def __init__(_self, *, generation: b.int | None = ..., created: b.int | None = ..., cluster_id: b.str | None = ...) -> None: ...
+        job: b.int
+        def __init__(_self, *, generation: b.int | None = ..., created: b.int | None = ..., cluster_id: b.str | None = ..., job: b.int | None = ...) -> None: ...
     worlds: t.MutableSequence[LogFatesQuery.World]
     def __init__(_self, *, worlds: t.Iterable[LogFatesQuery.World] | None = ...) -> None: ...
 
@@ -1904,6 +1942,7 @@ class LogFates(Message):
     KIND_KEPT: b.int
     KIND_GONE: b.int
     KIND_DROPPED: b.int
+    KIND_PAST: b.int
     class Fate(Message):
         kind: b.int
         ended_by_ns: b.int
@@ -1912,7 +1951,8 @@ class LogFates(Message):
     epoch: b.int
     last_dropped: b.int
     expired_before_ns: b.int
-    def __init__(_self, *, fates: t.Iterable[LogFates.Fate] | None = ..., epoch: b.int | None = ..., last_dropped: b.int | None = ..., expired_before_ns: b.int | None = ...) -> None: ...
+    past_before_ns: b.int
+    def __init__(_self, *, fates: t.Iterable[LogFates.Fate] | None = ..., epoch: b.int | None = ..., last_dropped: b.int | None = ..., expired_before_ns: b.int | None = ..., past_before_ns: b.int | None = ...) -> None: ...
 
 class TailsRequest(Request[TailsResponse]):
     tails: t.MutableSequence[Excerpt]
@@ -2861,7 +2901,8 @@ class SpawnOrder(Message):
     place_kept_ns: b.int
     protects_images: b.bool
     from_stranger: b.bool
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ..., accepts_late_host: b.bool | None = ..., misses_gpus: b.bool | None = ..., pause: SpawnOrder.Pause | None = ..., place_kept_ns: b.int | None = ..., protects_images: b.bool | None = ..., from_stranger: b.bool | None = ...) -> None: ...
+    account_id: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ..., accepts_late_host: b.bool | None = ..., misses_gpus: b.bool | None = ..., pause: SpawnOrder.Pause | None = ..., place_kept_ns: b.int | None = ..., protects_images: b.bool | None = ..., from_stranger: b.bool | None = ..., account_id: b.int | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef
@@ -3205,7 +3246,8 @@ class TeamLimits(Message):
     default_memory_bytes_per_gpu: b.int
     default_memory_bytes_per_cpu: b.int
     allowances: t.MutableSequence[UserAllowance]
-    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ..., stop_idle_after_ns: b.int | None = ..., default_milli_cpus_per_gpu: b.int | None = ..., default_memory_bytes_per_gpu: b.int | None = ..., default_memory_bytes_per_cpu: b.int | None = ..., allowances: t.Iterable[UserAllowance] | None = ...) -> None: ...
+    share_output: b.bool
+    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ..., stop_idle_after_ns: b.int | None = ..., default_milli_cpus_per_gpu: b.int | None = ..., default_memory_bytes_per_gpu: b.int | None = ..., default_memory_bytes_per_cpu: b.int | None = ..., allowances: t.Iterable[UserAllowance] | None = ..., share_output: b.bool | None = ...) -> None: ...
 
 class UserAllowance(Message):
     user: b.str

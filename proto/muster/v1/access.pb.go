@@ -522,7 +522,9 @@ type AccessRecord struct {
 	// Number of the state at the first Unix login with its present Unix user; 0 before that.
 	LoginSerial uint64 `protobuf:"varint,761,opt,name=login_serial,json=loginSerial,proto3" json:"login_serial,omitempty"`
 	// It has ended, but an administrator has added its Unix user again since.
-	BarLifted     bool `protobuf:"varint,762,opt,name=bar_lifted,json=barLifted,proto3" json:"bar_lifted,omitempty"`
+	BarLifted bool `protobuf:"varint,762,opt,name=bar_lifted,json=barLifted,proto3" json:"bar_lifted,omitempty"`
+	// As SpawnOrder.account_id; 0 until one of its jobs needs that.
+	AccountId     uint32 `protobuf:"varint,850,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -667,6 +669,13 @@ func (x *AccessRecord) GetBarLifted() bool {
 		return x.BarLifted
 	}
 	return false
+}
+
+func (x *AccessRecord) GetAccountId() uint32 {
+	if x != nil {
+		return x.AccountId
+	}
+	return 0
 }
 
 // Invitation lets callers register tokens of their own.
@@ -2749,7 +2758,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\n" +
 	"Credential\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x16\n" +
-	"\x06serial\x18\x02 \x01(\x04R\x06serial\"\xa9\x04\n" +
+	"\x06serial\x18\x02 \x01(\x04R\x06serial\"\xc9\x04\n" +
 	"\fAccessRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x05grant\x18\x02 \x01(\v2\x10.muster.v1.GrantR\x05grant\x125\n" +
@@ -2774,7 +2783,9 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\runtil_unix_ms\x18\x0e \x01(\x03R\vuntilUnixMs\x12\"\n" +
 	"\flogin_serial\x18\xf9\x05 \x01(\x04R\vloginSerial\x12\x1e\n" +
 	"\n" +
-	"bar_lifted\x18\xfa\x05 \x01(\bR\tbarLifted\"\xc9\x01\n" +
+	"bar_lifted\x18\xfa\x05 \x01(\bR\tbarLifted\x12\x1e\n" +
+	"\n" +
+	"account_id\x18\xd2\x06 \x01(\rR\taccountId\"\xc9\x01\n" +
 	"\n" +
 	"Invitation\x125\n" +
 	"\n" +

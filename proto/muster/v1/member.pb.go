@@ -1030,7 +1030,10 @@ type SpawnOrder struct {
 	ProtectsImages bool `protobuf:"varint,850,opt,name=protects_images,json=protectsImages,proto3" json:"protects_images,omitempty"`
 	// The owner is no administrator, and has not started this host. So the agent's own account must
 	// not run the program, unless it is the owner's Unix user, or the agent is told to share it.
-	FromStranger  bool `protobuf:"varint,851,opt,name=from_stranger,json=fromStranger,proto3" json:"from_stranger,omitempty"`
+	FromStranger bool `protobuf:"varint,851,opt,name=from_stranger,json=fromStranger,proto3" json:"from_stranger,omitempty"`
+	// Not 0: the Unix user ID that the cluster has assigned to the owner. It replaces the ID of the
+	// account in which the agent runs the programs that have no `unix_user`.
+	AccountId     uint32 `protobuf:"varint,852,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1364,6 +1367,13 @@ func (x *SpawnOrder) GetFromStranger() bool {
 		return x.FromStranger
 	}
 	return false
+}
+
+func (x *SpawnOrder) GetAccountId() uint32 {
+	if x != nil {
+		return x.AccountId
+	}
+	return 0
 }
 
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
@@ -4922,7 +4932,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\x81\r\n" +
+	"\x04what\"\xa1\r\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -4979,7 +4989,9 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05pause\x18\xa0\x06 \x01(\v2\x1b.muster.v1.SpawnOrder.PauseR\x05pause\x12#\n" +
 	"\rplace_kept_ns\x18\xa1\x06 \x01(\x03R\vplaceKeptNs\x12(\n" +
 	"\x0fprotects_images\x18\xd2\x06 \x01(\bR\x0eprotectsImages\x12$\n" +
-	"\rfrom_stranger\x18\xd3\x06 \x01(\bR\ffromStranger\x1aM\n" +
+	"\rfrom_stranger\x18\xd3\x06 \x01(\bR\ffromStranger\x12\x1e\n" +
+	"\n" +
+	"account_id\x18\xd4\x06 \x01(\rR\taccountId\x1aM\n" +
 	"\x05Pause\x12\x19\n" +
 	"\bafter_ns\x18\x01 \x01(\x03R\aafterNs\x12)\n" +
 	"\x10only_unconfirmed\x18\x02 \x01(\bR\x0fonlyUnconfirmedB\x0f\n" +

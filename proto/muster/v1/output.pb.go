@@ -33,21 +33,25 @@ const (
 	LogFates_KIND_GONE LogFates_Kind = 2
 	// It has ended, and the cluster has dropped its record. Its retention may still last.
 	LogFates_KIND_DROPPED LogFates_Kind = 3
+	// Only the history has its job, so it never runs again.
+	LogFates_KIND_PAST LogFates_Kind = 850
 )
 
 // Enum value maps for LogFates_Kind.
 var (
 	LogFates_Kind_name = map[int32]string{
-		0: "KIND_UNSPECIFIED",
-		1: "KIND_KEPT",
-		2: "KIND_GONE",
-		3: "KIND_DROPPED",
+		0:   "KIND_UNSPECIFIED",
+		1:   "KIND_KEPT",
+		2:   "KIND_GONE",
+		3:   "KIND_DROPPED",
+		850: "KIND_PAST",
 	}
 	LogFates_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
 		"KIND_KEPT":        1,
 		"KIND_GONE":        2,
 		"KIND_DROPPED":     3,
+		"KIND_PAST":        850,
 	}
 )
 
@@ -75,7 +79,7 @@ func (x LogFates_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LogFates_Kind.Descriptor instead.
 func (LogFates_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{15, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{17, 0}
 }
 
 // LogsRequest reads the output of ranks. To follow it, repeat the request with the last cursor.
@@ -97,7 +101,13 @@ type LogsRequest struct {
 	AroundFailure bool `protobuf:"varint,7,opt,name=around_failure,json=aroundFailure,proto3" json:"around_failure,omitempty"`
 	// Not 0: of each rank only the run that was the latest at this time, in Unix milliseconds. With
 	// around_failure: the latest cause up to this time.
-	AtUnixMs      int64 `protobuf:"varint,8,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
+	AtUnixMs int64 `protobuf:"varint,8,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
+	// Read the worlds of which the cluster no longer has a record, by asking all hosts. `world` names
+	// one of them, or a job for all of its own, and `generation` is that of the job. The response has
+	// every run of each rank, or with last_lines the latest. It cannot be followed.
+	Forgotten bool `protobuf:"varint,850,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
+	// Instead of the output, return LogsResponse.results. `world` and `generation` are as above.
+	Results       bool `protobuf:"varint,851,opt,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -188,6 +198,20 @@ func (x *LogsRequest) GetAtUnixMs() int64 {
 	return 0
 }
 
+func (x *LogsRequest) GetForgotten() bool {
+	if x != nil {
+		return x.Forgotten
+	}
+	return false
+}
+
+func (x *LogsRequest) GetResults() bool {
+	if x != nil {
+		return x.Results
+	}
+	return false
+}
+
 // LogsResponse is a bounded part of the output.
 type LogsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -200,7 +224,9 @@ type LogsResponse struct {
 	// No output will follow.
 	Ended bool `protobuf:"varint,4,opt,name=ended,proto3" json:"ended,omitempty"`
 	// Which output is missing and why, in sentences.
-	Notes         []string `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
+	// The first copies of the upload in which programs have created or changed files.
+	Results       []*KeptFiles `protobuf:"bytes,851,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -270,6 +296,213 @@ func (x *LogsResponse) GetNotes() []string {
 	return nil
 }
 
+func (x *LogsResponse) GetResults() []*KeptFiles {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+// KeptFiles is the log of a run, or the copy of an upload, that a host has on its disk.
+type KeptFiles struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// World id.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// Of a log: the rank.
+	Rank uint32 `protobuf:"varint,2,opt,name=rank,proto3" json:"rank,omitempty"`
+	// Of a log: the time of its last write, in Unix milliseconds.
+	WrittenUnixMs int64 `protobuf:"varint,3,opt,name=written_unix_ms,json=writtenUnixMs,proto3" json:"written_unix_ms,omitempty"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Of a log: as OutputRun.serial.
+	Serial uint32 `protobuf:"varint,5,opt,name=serial,proto3" json:"serial,omitempty"`
+	// Name of the host.
+	Machine string `protobuf:"bytes,6,opt,name=machine,proto3" json:"machine,omitempty"`
+	// Of a copy: its path on the host.
+	Directory     string `protobuf:"bytes,7,opt,name=directory,proto3" json:"directory,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptFiles) Reset() {
+	*x = KeptFiles{}
+	mi := &file_muster_v1_output_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptFiles) ProtoMessage() {}
+
+func (x *KeptFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptFiles.ProtoReflect.Descriptor instead.
+func (*KeptFiles) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *KeptFiles) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *KeptFiles) GetWrittenUnixMs() int64 {
+	if x != nil {
+		return x.WrittenUnixMs
+	}
+	return 0
+}
+
+func (x *KeptFiles) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *KeptFiles) GetSerial() uint32 {
+	if x != nil {
+		return x.Serial
+	}
+	return 0
+}
+
+func (x *KeptFiles) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+// KeptFilesQuery asks a host what it has of a job. The answer is sorted as bounds.CompareKept says.
+type KeptFilesQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As SpawnOrder.cluster_id.
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Generation of the job. A world of its own counts as a job.
+	Job uint64 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`
+	// As SpawnOrder.owner. Generations repeat after a restore, also among other people's jobs.
+	Owner string `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Only this world; empty = all of the job.
+	World string `protobuf:"bytes,4,opt,name=world,proto3" json:"world,omitempty"`
+	// Only this rank; absent = all.
+	Rank *uint32 `protobuf:"varint,5,opt,name=rank,proto3,oneof" json:"rank,omitempty"`
+	// Omit what sorts before this.
+	From *KeptFiles `protobuf:"bytes,6,opt,name=from,proto3" json:"from,omitempty"`
+	// List the copies with results instead of the logs.
+	Results       bool `protobuf:"varint,7,opt,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptFilesQuery) Reset() {
+	*x = KeptFilesQuery{}
+	mi := &file_muster_v1_output_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptFilesQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptFilesQuery) ProtoMessage() {}
+
+func (x *KeptFilesQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptFilesQuery.ProtoReflect.Descriptor instead.
+func (*KeptFilesQuery) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *KeptFilesQuery) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *KeptFilesQuery) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *KeptFilesQuery) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *KeptFilesQuery) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *KeptFilesQuery) GetRank() uint32 {
+	if x != nil && x.Rank != nil {
+		return *x.Rank
+	}
+	return 0
+}
+
+func (x *KeptFilesQuery) GetFrom() *KeptFiles {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *KeptFilesQuery) GetResults() bool {
+	if x != nil {
+		return x.Results
+	}
+	return false
+}
+
 // DumpRequest asks hosts what their programs are doing.
 type DumpRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -283,7 +516,7 @@ type DumpRequest struct {
 
 func (x *DumpRequest) Reset() {
 	*x = DumpRequest{}
-	mi := &file_muster_v1_output_proto_msgTypes[2]
+	mi := &file_muster_v1_output_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -295,7 +528,7 @@ func (x *DumpRequest) String() string {
 func (*DumpRequest) ProtoMessage() {}
 
 func (x *DumpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[2]
+	mi := &file_muster_v1_output_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -308,7 +541,7 @@ func (x *DumpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpRequest.ProtoReflect.Descriptor instead.
 func (*DumpRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DumpRequest) GetWorld() string {
@@ -340,7 +573,7 @@ type DumpResponse struct {
 
 func (x *DumpResponse) Reset() {
 	*x = DumpResponse{}
-	mi := &file_muster_v1_output_proto_msgTypes[3]
+	mi := &file_muster_v1_output_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +585,7 @@ func (x *DumpResponse) String() string {
 func (*DumpResponse) ProtoMessage() {}
 
 func (x *DumpResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[3]
+	mi := &file_muster_v1_output_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +598,7 @@ func (x *DumpResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpResponse.ProtoReflect.Descriptor instead.
 func (*DumpResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DumpResponse) GetRanks() []*RankDump {
@@ -402,7 +635,7 @@ type StackGroup struct {
 
 func (x *StackGroup) Reset() {
 	*x = StackGroup{}
-	mi := &file_muster_v1_output_proto_msgTypes[4]
+	mi := &file_muster_v1_output_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -414,7 +647,7 @@ func (x *StackGroup) String() string {
 func (*StackGroup) ProtoMessage() {}
 
 func (x *StackGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[4]
+	mi := &file_muster_v1_output_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +660,7 @@ func (x *StackGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackGroup.ProtoReflect.Descriptor instead.
 func (*StackGroup) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StackGroup) GetRanks() []uint32 {
@@ -461,7 +694,7 @@ type RankDump struct {
 
 func (x *RankDump) Reset() {
 	*x = RankDump{}
-	mi := &file_muster_v1_output_proto_msgTypes[5]
+	mi := &file_muster_v1_output_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -473,7 +706,7 @@ func (x *RankDump) String() string {
 func (*RankDump) ProtoMessage() {}
 
 func (x *RankDump) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[5]
+	mi := &file_muster_v1_output_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -486,7 +719,7 @@ func (x *RankDump) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankDump.ProtoReflect.Descriptor instead.
 func (*RankDump) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RankDump) GetRank() uint32 {
@@ -534,14 +767,18 @@ type LogsCursor struct {
 	// Output could still be written during this round.
 	Open bool `protobuf:"varint,6,opt,name=open,proto3" json:"open,omitempty"`
 	// Positions were dropped, so no round can follow.
-	Overflowed    bool `protobuf:"varint,7,opt,name=overflowed,proto3" json:"overflowed,omitempty"`
+	Overflowed bool `protobuf:"varint,7,opt,name=overflowed,proto3" json:"overflowed,omitempty"`
+	// With LogsRequest.forgotten: the log with which the next page begins.
+	Log *KeptFiles `protobuf:"bytes,850,opt,name=log,proto3" json:"log,omitempty"`
+	// The offset in that log; absent = where the request begins each log.
+	Offset        *int64 `protobuf:"varint,851,opt,name=offset,proto3,oneof" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LogsCursor) Reset() {
 	*x = LogsCursor{}
-	mi := &file_muster_v1_output_proto_msgTypes[6]
+	mi := &file_muster_v1_output_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -553,7 +790,7 @@ func (x *LogsCursor) String() string {
 func (*LogsCursor) ProtoMessage() {}
 
 func (x *LogsCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[6]
+	mi := &file_muster_v1_output_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -566,7 +803,7 @@ func (x *LogsCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsCursor.ProtoReflect.Descriptor instead.
 func (*LogsCursor) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LogsCursor) GetGeneration() uint64 {
@@ -618,6 +855,20 @@ func (x *LogsCursor) GetOverflowed() bool {
 	return false
 }
 
+func (x *LogsCursor) GetLog() *KeptFiles {
+	if x != nil {
+		return x.Log
+	}
+	return nil
+}
+
+func (x *LogsCursor) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
 // OutputRun identifies the output of one run of a rank.
 type OutputRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -652,7 +903,7 @@ type OutputRun struct {
 
 func (x *OutputRun) Reset() {
 	*x = OutputRun{}
-	mi := &file_muster_v1_output_proto_msgTypes[7]
+	mi := &file_muster_v1_output_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -664,7 +915,7 @@ func (x *OutputRun) String() string {
 func (*OutputRun) ProtoMessage() {}
 
 func (x *OutputRun) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[7]
+	mi := &file_muster_v1_output_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -677,7 +928,7 @@ func (x *OutputRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRun.ProtoReflect.Descriptor instead.
 func (*OutputRun) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OutputRun) GetWorld() string {
@@ -785,7 +1036,7 @@ type Excerpt struct {
 
 func (x *Excerpt) Reset() {
 	*x = Excerpt{}
-	mi := &file_muster_v1_output_proto_msgTypes[8]
+	mi := &file_muster_v1_output_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +1048,7 @@ func (x *Excerpt) String() string {
 func (*Excerpt) ProtoMessage() {}
 
 func (x *Excerpt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[8]
+	mi := &file_muster_v1_output_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +1061,7 @@ func (x *Excerpt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Excerpt.ProtoReflect.Descriptor instead.
 func (*Excerpt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Excerpt) GetRun() *OutputRun {
@@ -873,14 +1124,16 @@ type OutputQuery struct {
 	// Instead, describe the processes that use torch.distributed.
 	Participants bool `protobuf:"varint,450,opt,name=participants,proto3" json:"participants,omitempty"`
 	// Present: instead, read the series of the run at these points.
-	Series        *SeriesAxis `protobuf:"bytes,490,opt,name=series,proto3" json:"series,omitempty"`
+	Series *SeriesAxis `protobuf:"bytes,490,opt,name=series,proto3" json:"series,omitempty"`
+	// Present: instead, list files. `run` then has only the host.
+	Kept          *KeptFilesQuery `protobuf:"bytes,850,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OutputQuery) Reset() {
 	*x = OutputQuery{}
-	mi := &file_muster_v1_output_proto_msgTypes[9]
+	mi := &file_muster_v1_output_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1145,7 @@ func (x *OutputQuery) String() string {
 func (*OutputQuery) ProtoMessage() {}
 
 func (x *OutputQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[9]
+	mi := &file_muster_v1_output_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1158,7 @@ func (x *OutputQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputQuery.ProtoReflect.Descriptor instead.
 func (*OutputQuery) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OutputQuery) GetId() uint64 {
@@ -964,6 +1217,13 @@ func (x *OutputQuery) GetSeries() *SeriesAxis {
 	return nil
 }
 
+func (x *OutputQuery) GetKept() *KeptFilesQuery {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
 // SeriesAxis divides a time into points of equal length.
 type SeriesAxis struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -979,7 +1239,7 @@ type SeriesAxis struct {
 
 func (x *SeriesAxis) Reset() {
 	*x = SeriesAxis{}
-	mi := &file_muster_v1_output_proto_msgTypes[10]
+	mi := &file_muster_v1_output_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1251,7 @@ func (x *SeriesAxis) String() string {
 func (*SeriesAxis) ProtoMessage() {}
 
 func (x *SeriesAxis) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[10]
+	mi := &file_muster_v1_output_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1264,7 @@ func (x *SeriesAxis) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeriesAxis.ProtoReflect.Descriptor instead.
 func (*SeriesAxis) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SeriesAxis) GetFromUnixMs() int64 {
@@ -1047,7 +1307,7 @@ type Series struct {
 
 func (x *Series) Reset() {
 	*x = Series{}
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1319,7 @@ func (x *Series) String() string {
 func (*Series) ProtoMessage() {}
 
 func (x *Series) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1332,7 @@ func (x *Series) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Series.ProtoReflect.Descriptor instead.
 func (*Series) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Series) GetFirst() uint32 {
@@ -1134,14 +1394,16 @@ type HostOutput struct {
 	// The requested participants.
 	Participants []*Participant `protobuf:"bytes,450,rep,name=participants,proto3" json:"participants,omitempty"`
 	// The requested series.
-	Series        *Series `protobuf:"bytes,490,opt,name=series,proto3" json:"series,omitempty"`
+	Series *Series `protobuf:"bytes,490,opt,name=series,proto3" json:"series,omitempty"`
+	// The first of the requested files.
+	Kept          []*KeptFiles `protobuf:"bytes,850,rep,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostOutput) Reset() {
 	*x = HostOutput{}
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1415,7 @@ func (x *HostOutput) String() string {
 func (*HostOutput) ProtoMessage() {}
 
 func (x *HostOutput) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1428,7 @@ func (x *HostOutput) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostOutput.ProtoReflect.Descriptor instead.
 func (*HostOutput) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HostOutput) GetHost() *ProcRef {
@@ -1246,6 +1508,13 @@ func (x *HostOutput) GetSeries() *Series {
 	return nil
 }
 
+func (x *HostOutput) GetKept() []*KeptFiles {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
 // TailsReceipt is the response to tails.
 type TailsReceipt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1261,7 +1530,7 @@ type TailsReceipt struct {
 
 func (x *TailsReceipt) Reset() {
 	*x = TailsReceipt{}
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1542,7 @@ func (x *TailsReceipt) String() string {
 func (*TailsReceipt) ProtoMessage() {}
 
 func (x *TailsReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1555,7 @@ func (x *TailsReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsReceipt.ProtoReflect.Descriptor instead.
 func (*TailsReceipt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TailsReceipt) GetSeq() uint64 {
@@ -1321,7 +1590,7 @@ type LogFatesQuery struct {
 
 func (x *LogFatesQuery) Reset() {
 	*x = LogFatesQuery{}
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1333,7 +1602,7 @@ func (x *LogFatesQuery) String() string {
 func (*LogFatesQuery) ProtoMessage() {}
 
 func (x *LogFatesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1346,7 +1615,7 @@ func (x *LogFatesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFatesQuery.ProtoReflect.Descriptor instead.
 func (*LogFatesQuery) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LogFatesQuery) GetWorlds() []*LogFatesQuery_World {
@@ -1367,13 +1636,15 @@ type LogFates struct {
 	LastDropped uint64 `protobuf:"varint,3,opt,name=last_dropped,json=lastDropped,proto3" json:"last_dropped,omitempty"`
 	// The retention of a world has passed if it had ended before this time, nanoseconds.
 	ExpiredBeforeNs int64 `protobuf:"varint,4,opt,name=expired_before_ns,json=expiredBeforeNs,proto3" json:"expired_before_ns,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The same for KIND_PAST: the history has dropped the jobs that had ended before this time.
+	PastBeforeNs  int64 `protobuf:"varint,850,opt,name=past_before_ns,json=pastBeforeNs,proto3" json:"past_before_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LogFates) Reset() {
 	*x = LogFates{}
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1656,7 @@ func (x *LogFates) String() string {
 func (*LogFates) ProtoMessage() {}
 
 func (x *LogFates) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1669,7 @@ func (x *LogFates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFates.ProtoReflect.Descriptor instead.
 func (*LogFates) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LogFates) GetFates() []*LogFates_Fate {
@@ -1429,6 +1700,13 @@ func (x *LogFates) GetExpiredBeforeNs() int64 {
 	return 0
 }
 
+func (x *LogFates) GetPastBeforeNs() int64 {
+	if x != nil {
+		return x.PastBeforeNs
+	}
+	return 0
+}
+
 // TailsRequest copies tails between nodes.
 type TailsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1442,7 +1720,7 @@ type TailsRequest struct {
 
 func (x *TailsRequest) Reset() {
 	*x = TailsRequest{}
-	mi := &file_muster_v1_output_proto_msgTypes[16]
+	mi := &file_muster_v1_output_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1732,7 @@ func (x *TailsRequest) String() string {
 func (*TailsRequest) ProtoMessage() {}
 
 func (x *TailsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[16]
+	mi := &file_muster_v1_output_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1745,7 @@ func (x *TailsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsRequest.ProtoReflect.Descriptor instead.
 func (*TailsRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TailsRequest) GetTails() []*Excerpt {
@@ -1495,7 +1773,7 @@ type TailsResponse struct {
 
 func (x *TailsResponse) Reset() {
 	*x = TailsResponse{}
-	mi := &file_muster_v1_output_proto_msgTypes[17]
+	mi := &file_muster_v1_output_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1785,7 @@ func (x *TailsResponse) String() string {
 func (*TailsResponse) ProtoMessage() {}
 
 func (x *TailsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[17]
+	mi := &file_muster_v1_output_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1798,7 @@ func (x *TailsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsResponse.ProtoReflect.Descriptor instead.
 func (*TailsResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TailsResponse) GetTails() []*Excerpt {
@@ -1538,14 +1816,16 @@ type LogsResponse_Chunk struct {
 	// The bytes as the program wrote them, with *** for the values of secret variables.
 	Data []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
 	// With around_failure: when they were written, in Unix milliseconds.
-	UnixMs        int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	UnixMs int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	// With LogsRequest.forgotten: the world.
+	World         string `protobuf:"bytes,850,opt,name=world,proto3" json:"world,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LogsResponse_Chunk) Reset() {
 	*x = LogsResponse_Chunk{}
-	mi := &file_muster_v1_output_proto_msgTypes[18]
+	mi := &file_muster_v1_output_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1837,7 @@ func (x *LogsResponse_Chunk) String() string {
 func (*LogsResponse_Chunk) ProtoMessage() {}
 
 func (x *LogsResponse_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[18]
+	mi := &file_muster_v1_output_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,6 +1874,13 @@ func (x *LogsResponse_Chunk) GetUnixMs() int64 {
 	return 0
 }
 
+func (x *LogsResponse_Chunk) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
 // Process is the program or one of its descendants.
 type RankDump_Process struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1615,7 +1902,7 @@ type RankDump_Process struct {
 
 func (x *RankDump_Process) Reset() {
 	*x = RankDump_Process{}
-	mi := &file_muster_v1_output_proto_msgTypes[19]
+	mi := &file_muster_v1_output_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1914,7 @@ func (x *RankDump_Process) String() string {
 func (*RankDump_Process) ProtoMessage() {}
 
 func (x *RankDump_Process) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[19]
+	mi := &file_muster_v1_output_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1927,7 @@ func (x *RankDump_Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankDump_Process.ProtoReflect.Descriptor instead.
 func (*RankDump_Process) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{5, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{7, 0}
 }
 
 func (x *RankDump_Process) GetPid() uint32 {
@@ -1700,7 +1987,7 @@ type LogsCursor_Position struct {
 
 func (x *LogsCursor_Position) Reset() {
 	*x = LogsCursor_Position{}
-	mi := &file_muster_v1_output_proto_msgTypes[20]
+	mi := &file_muster_v1_output_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1999,7 @@ func (x *LogsCursor_Position) String() string {
 func (*LogsCursor_Position) ProtoMessage() {}
 
 func (x *LogsCursor_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[20]
+	mi := &file_muster_v1_output_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +2012,7 @@ func (x *LogsCursor_Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsCursor_Position.ProtoReflect.Descriptor instead.
 func (*LogsCursor_Position) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{6, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{8, 0}
 }
 
 func (x *LogsCursor_Position) GetOrder() uint64 {
@@ -1760,7 +2047,7 @@ type Series_Values struct {
 
 func (x *Series_Values) Reset() {
 	*x = Series_Values{}
-	mi := &file_muster_v1_output_proto_msgTypes[21]
+	mi := &file_muster_v1_output_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +2059,7 @@ func (x *Series_Values) String() string {
 func (*Series_Values) ProtoMessage() {}
 
 func (x *Series_Values) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[21]
+	mi := &file_muster_v1_output_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +2072,7 @@ func (x *Series_Values) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Series_Values.ProtoReflect.Descriptor instead.
 func (*Series_Values) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{11, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *Series_Values) GetMeans() []float32 {
@@ -1803,14 +2090,17 @@ type LogFatesQuery_World struct {
 	// As SpawnOrder.created.
 	Created uint64 `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
 	// As SpawnOrder.cluster_id.
-	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// As KeptFilesQuery.job. Not 0: the files of the world last as long as the cluster knows that
+	// job.
+	Job           uint64 `protobuf:"varint,850,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LogFatesQuery_World) Reset() {
 	*x = LogFatesQuery_World{}
-	mi := &file_muster_v1_output_proto_msgTypes[22]
+	mi := &file_muster_v1_output_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +2112,7 @@ func (x *LogFatesQuery_World) String() string {
 func (*LogFatesQuery_World) ProtoMessage() {}
 
 func (x *LogFatesQuery_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[22]
+	mi := &file_muster_v1_output_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +2125,7 @@ func (x *LogFatesQuery_World) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFatesQuery_World.ProtoReflect.Descriptor instead.
 func (*LogFatesQuery_World) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{14, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *LogFatesQuery_World) GetGeneration() uint64 {
@@ -1859,12 +2149,20 @@ func (x *LogFatesQuery_World) GetClusterId() string {
 	return ""
 }
 
+func (x *LogFatesQuery_World) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
 // Fate is that of one world.
 type LogFates_Fate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Kind of the fate.
 	Kind LogFates_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=muster.v1.LogFates_Kind" json:"kind,omitempty"`
-	// With KIND_DROPPED: a time of the cluster clock by which it had ended, nanoseconds.
+	// With KIND_DROPPED and KIND_PAST: a time of the cluster clock by which it had ended,
+	// nanoseconds.
 	EndedByNs     int64 `protobuf:"varint,2,opt,name=ended_by_ns,json=endedByNs,proto3" json:"ended_by_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1872,7 +2170,7 @@ type LogFates_Fate struct {
 
 func (x *LogFates_Fate) Reset() {
 	*x = LogFates_Fate{}
-	mi := &file_muster_v1_output_proto_msgTypes[23]
+	mi := &file_muster_v1_output_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1884,7 +2182,7 @@ func (x *LogFates_Fate) String() string {
 func (*LogFates_Fate) ProtoMessage() {}
 
 func (x *LogFates_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[23]
+	mi := &file_muster_v1_output_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1897,7 +2195,7 @@ func (x *LogFates_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFates_Fate.ProtoReflect.Descriptor instead.
 func (*LogFates_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{15, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{17, 0}
 }
 
 func (x *LogFates_Fate) GetKind() LogFates_Kind {
@@ -1918,7 +2216,7 @@ var File_muster_v1_output_proto protoreflect.FileDescriptor
 
 const file_muster_v1_output_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/output.proto\x12\tmuster.v1\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\x8f\x02\n" +
+	"\x16muster/v1/output.proto\x12\tmuster.v1\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\xc9\x02\n" +
 	"\vLogsRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -1931,19 +2229,43 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x06cursor\x18\x06 \x01(\fR\x06cursor\x12%\n" +
 	"\x0earound_failure\x18\a \x01(\bR\raroundFailure\x12\x1c\n" +
 	"\n" +
-	"at_unix_ms\x18\b \x01(\x03R\batUnixMsB\a\n" +
+	"at_unix_ms\x18\b \x01(\x03R\batUnixMs\x12\x1d\n" +
+	"\tforgotten\x18\xd2\x06 \x01(\bR\tforgotten\x12\x19\n" +
+	"\aresults\x18\xd3\x06 \x01(\bR\aresultsB\a\n" +
 	"\x05_rankB\r\n" +
-	"\v_last_lines\"\xe7\x01\n" +
+	"\v_last_lines\"\xaf\x02\n" +
 	"\fLogsResponse\x125\n" +
 	"\x06chunks\x18\x01 \x03(\v2\x1d.muster.v1.LogsResponse.ChunkR\x06chunks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x14\n" +
 	"\x05ended\x18\x04 \x01(\bR\x05ended\x12\x14\n" +
-	"\x05notes\x18\x05 \x03(\tR\x05notes\x1aH\n" +
+	"\x05notes\x18\x05 \x03(\tR\x05notes\x12/\n" +
+	"\aresults\x18\xd3\x06 \x03(\v2\x14.muster.v1.KeptFilesR\aresults\x1a_\n" +
 	"\x05Chunk\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x17\n" +
-	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\"E\n" +
+	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\x12\x15\n" +
+	"\x05world\x18\xd2\x06 \x01(\tR\x05world\"\xcd\x01\n" +
+	"\tKeptFiles\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
+	"\x04rank\x18\x02 \x01(\rR\x04rank\x12&\n" +
+	"\x0fwritten_unix_ms\x18\x03 \x01(\x03R\rwrittenUnixMs\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x04 \x01(\x04R\n" +
+	"generation\x12\x16\n" +
+	"\x06serial\x18\x05 \x01(\rR\x06serial\x12\x18\n" +
+	"\amachine\x18\x06 \x01(\tR\amachine\x12\x1c\n" +
+	"\tdirectory\x18\a \x01(\tR\tdirectory\"\xd3\x01\n" +
+	"\x0eKeptFilesQuery\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x10\n" +
+	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x14\n" +
+	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05world\x18\x04 \x01(\tR\x05world\x12\x17\n" +
+	"\x04rank\x18\x05 \x01(\rH\x00R\x04rank\x88\x01\x01\x12(\n" +
+	"\x04from\x18\x06 \x01(\v2\x14.muster.v1.KeptFilesR\x04from\x12\x18\n" +
+	"\aresults\x18\a \x01(\bR\aresultsB\a\n" +
+	"\x05_rank\"E\n" +
 	"\vDumpRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x17\n" +
 	"\x04rank\x18\x02 \x01(\rH\x00R\x04rank\x88\x01\x01B\a\n" +
@@ -1967,7 +2289,7 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x15\n" +
 	"\x06cpu_ns\x18\x04 \x01(\x03R\x05cpuNs\x12\x14\n" +
 	"\x05files\x18\x05 \x03(\tR\x05files\x12\x14\n" +
-	"\x05stack\x18\x06 \x01(\tR\x05stack\"\xb4\x02\n" +
+	"\x05stack\x18\x06 \x01(\tR\x05stack\"\x86\x03\n" +
 	"\n" +
 	"LogsCursor\x12\x1e\n" +
 	"\n" +
@@ -1980,11 +2302,14 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x04open\x18\x06 \x01(\bR\x04open\x12\x1e\n" +
 	"\n" +
 	"overflowed\x18\a \x01(\bR\n" +
-	"overflowed\x1aL\n" +
+	"overflowed\x12'\n" +
+	"\x03log\x18\xd2\x06 \x01(\v2\x14.muster.v1.KeptFilesR\x03log\x12\x1c\n" +
+	"\x06offset\x18\xd3\x06 \x01(\x03H\x00R\x06offset\x88\x01\x01\x1aL\n" +
 	"\bPosition\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x12\n" +
-	"\x04rank\x18\x03 \x01(\rR\x04rank\"\xbe\x02\n" +
+	"\x04rank\x18\x03 \x01(\rR\x04rankB\t\n" +
+	"\a_offset\"\xbe\x02\n" +
 	"\tOutputRun\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -2008,7 +2333,7 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x14\n" +
 	"\x05marks\x18\x05 \x03(\x03R\x05marks\x12\x17\n" +
-	"\aunix_ms\x18\x06 \x03(\x03R\x06unixMs\"\x9d\x02\n" +
+	"\aunix_ms\x18\x06 \x03(\x03R\x06unixMs\"\xcd\x02\n" +
 	"\vOutputQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x03run\x18\x02 \x01(\v2\x14.muster.v1.OutputRunR\x03run\x12\x16\n" +
@@ -2018,7 +2343,8 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\runtil_unix_ms\x18\x05 \x01(\x03R\vuntilUnixMs\x12\x12\n" +
 	"\x04dump\x18\x06 \x01(\bR\x04dump\x12#\n" +
 	"\fparticipants\x18\xc2\x03 \x01(\bR\fparticipants\x12.\n" +
-	"\x06series\x18\xea\x03 \x01(\v2\x15.muster.v1.SeriesAxisR\x06seriesB\r\n" +
+	"\x06series\x18\xea\x03 \x01(\v2\x15.muster.v1.SeriesAxisR\x06series\x12.\n" +
+	"\x04kept\x18\xd2\x06 \x01(\v2\x19.muster.v1.KeptFilesQueryR\x04keptB\r\n" +
 	"\v_last_lines\"g\n" +
 	"\n" +
 	"SeriesAxis\x12 \n" +
@@ -2034,7 +2360,7 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\rbegan_unix_ms\x18\x04 \x01(\x03R\vbeganUnixMs\x12\x18\n" +
 	"\adamaged\x18\x05 \x01(\bR\adamaged\x1a\x1e\n" +
 	"\x06Values\x12\x14\n" +
-	"\x05means\x18\x01 \x03(\x02R\x05means\"\xb1\x03\n" +
+	"\x05means\x18\x01 \x03(\x02R\x05means\"\xdc\x03\n" +
 	"\n" +
 	"HostOutput\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x1e\n" +
@@ -2047,33 +2373,37 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x03seq\x18\b \x01(\x04R\x03seq\x12/\n" +
 	"\x05fates\x18\xd7\x01 \x01(\v2\x18.muster.v1.LogFatesQueryR\x05fates\x12;\n" +
 	"\fparticipants\x18\xc2\x03 \x03(\v2\x16.muster.v1.ParticipantR\fparticipants\x12*\n" +
-	"\x06series\x18\xea\x03 \x01(\v2\x11.muster.v1.SeriesR\x06series\"`\n" +
+	"\x06series\x18\xea\x03 \x01(\v2\x11.muster.v1.SeriesR\x06series\x12)\n" +
+	"\x04kept\x18\xd2\x06 \x03(\v2\x14.muster.v1.KeptFilesR\x04kept\"`\n" +
 	"\fTailsReceipt\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04busy\x18\x02 \x01(\bR\x04busy\x12*\n" +
-	"\x05fates\x18\xd7\x01 \x01(\v2\x13.muster.v1.LogFatesR\x05fates\"\xa9\x01\n" +
+	"\x05fates\x18\xd7\x01 \x01(\v2\x13.muster.v1.LogFatesR\x05fates\"\xbc\x01\n" +
 	"\rLogFatesQuery\x126\n" +
-	"\x06worlds\x18\x01 \x03(\v2\x1e.muster.v1.LogFatesQuery.WorldR\x06worlds\x1a`\n" +
+	"\x06worlds\x18\x01 \x03(\v2\x1e.muster.v1.LogFatesQuery.WorldR\x06worlds\x1as\n" +
 	"\x05World\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\x04R\acreated\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x03 \x01(\tR\tclusterId\"\xc3\x02\n" +
+	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12\x11\n" +
+	"\x03job\x18\xd2\x06 \x01(\x04R\x03job\"\xfa\x02\n" +
 	"\bLogFates\x12.\n" +
 	"\x05fates\x18\x01 \x03(\v2\x18.muster.v1.LogFates.FateR\x05fates\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
 	"\flast_dropped\x18\x03 \x01(\x04R\vlastDropped\x12*\n" +
-	"\x11expired_before_ns\x18\x04 \x01(\x03R\x0fexpiredBeforeNs\x1aT\n" +
+	"\x11expired_before_ns\x18\x04 \x01(\x03R\x0fexpiredBeforeNs\x12%\n" +
+	"\x0epast_before_ns\x18\xd2\x06 \x01(\x03R\fpastBeforeNs\x1aT\n" +
 	"\x04Fate\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.muster.v1.LogFates.KindR\x04kind\x12\x1e\n" +
-	"\vended_by_ns\x18\x02 \x01(\x03R\tendedByNs\"L\n" +
+	"\vended_by_ns\x18\x02 \x01(\x03R\tendedByNs\"\\\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_KEPT\x10\x01\x12\r\n" +
 	"\tKIND_GONE\x10\x02\x12\x10\n" +
-	"\fKIND_DROPPED\x10\x03\"d\n" +
+	"\fKIND_DROPPED\x10\x03\x12\x0e\n" +
+	"\tKIND_PAST\x10\xd2\x06\"d\n" +
 	"\fTailsRequest\x12(\n" +
 	"\x05tails\x18\x01 \x03(\v2\x12.muster.v1.ExcerptR\x05tails\x12*\n" +
 	"\x05after\x18\x02 \x01(\v2\x14.muster.v1.OutputRunR\x05after\"9\n" +
@@ -2093,66 +2423,73 @@ func file_muster_v1_output_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_output_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_muster_v1_output_proto_goTypes = []any{
 	(LogFates_Kind)(0),          // 0: muster.v1.LogFates.Kind
 	(*LogsRequest)(nil),         // 1: muster.v1.LogsRequest
 	(*LogsResponse)(nil),        // 2: muster.v1.LogsResponse
-	(*DumpRequest)(nil),         // 3: muster.v1.DumpRequest
-	(*DumpResponse)(nil),        // 4: muster.v1.DumpResponse
-	(*StackGroup)(nil),          // 5: muster.v1.StackGroup
-	(*RankDump)(nil),            // 6: muster.v1.RankDump
-	(*LogsCursor)(nil),          // 7: muster.v1.LogsCursor
-	(*OutputRun)(nil),           // 8: muster.v1.OutputRun
-	(*Excerpt)(nil),             // 9: muster.v1.Excerpt
-	(*OutputQuery)(nil),         // 10: muster.v1.OutputQuery
-	(*SeriesAxis)(nil),          // 11: muster.v1.SeriesAxis
-	(*Series)(nil),              // 12: muster.v1.Series
-	(*HostOutput)(nil),          // 13: muster.v1.HostOutput
-	(*TailsReceipt)(nil),        // 14: muster.v1.TailsReceipt
-	(*LogFatesQuery)(nil),       // 15: muster.v1.LogFatesQuery
-	(*LogFates)(nil),            // 16: muster.v1.LogFates
-	(*TailsRequest)(nil),        // 17: muster.v1.TailsRequest
-	(*TailsResponse)(nil),       // 18: muster.v1.TailsResponse
-	(*LogsResponse_Chunk)(nil),  // 19: muster.v1.LogsResponse.Chunk
-	(*RankDump_Process)(nil),    // 20: muster.v1.RankDump.Process
-	(*LogsCursor_Position)(nil), // 21: muster.v1.LogsCursor.Position
-	(*Series_Values)(nil),       // 22: muster.v1.Series.Values
-	(*LogFatesQuery_World)(nil), // 23: muster.v1.LogFatesQuery.World
-	(*LogFates_Fate)(nil),       // 24: muster.v1.LogFates.Fate
-	(*ProcRef)(nil),             // 25: muster.v1.ProcRef
-	(*Participant)(nil),         // 26: muster.v1.Participant
+	(*KeptFiles)(nil),           // 3: muster.v1.KeptFiles
+	(*KeptFilesQuery)(nil),      // 4: muster.v1.KeptFilesQuery
+	(*DumpRequest)(nil),         // 5: muster.v1.DumpRequest
+	(*DumpResponse)(nil),        // 6: muster.v1.DumpResponse
+	(*StackGroup)(nil),          // 7: muster.v1.StackGroup
+	(*RankDump)(nil),            // 8: muster.v1.RankDump
+	(*LogsCursor)(nil),          // 9: muster.v1.LogsCursor
+	(*OutputRun)(nil),           // 10: muster.v1.OutputRun
+	(*Excerpt)(nil),             // 11: muster.v1.Excerpt
+	(*OutputQuery)(nil),         // 12: muster.v1.OutputQuery
+	(*SeriesAxis)(nil),          // 13: muster.v1.SeriesAxis
+	(*Series)(nil),              // 14: muster.v1.Series
+	(*HostOutput)(nil),          // 15: muster.v1.HostOutput
+	(*TailsReceipt)(nil),        // 16: muster.v1.TailsReceipt
+	(*LogFatesQuery)(nil),       // 17: muster.v1.LogFatesQuery
+	(*LogFates)(nil),            // 18: muster.v1.LogFates
+	(*TailsRequest)(nil),        // 19: muster.v1.TailsRequest
+	(*TailsResponse)(nil),       // 20: muster.v1.TailsResponse
+	(*LogsResponse_Chunk)(nil),  // 21: muster.v1.LogsResponse.Chunk
+	(*RankDump_Process)(nil),    // 22: muster.v1.RankDump.Process
+	(*LogsCursor_Position)(nil), // 23: muster.v1.LogsCursor.Position
+	(*Series_Values)(nil),       // 24: muster.v1.Series.Values
+	(*LogFatesQuery_World)(nil), // 25: muster.v1.LogFatesQuery.World
+	(*LogFates_Fate)(nil),       // 26: muster.v1.LogFates.Fate
+	(*ProcRef)(nil),             // 27: muster.v1.ProcRef
+	(*Participant)(nil),         // 28: muster.v1.Participant
 }
 var file_muster_v1_output_proto_depIdxs = []int32{
-	19, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
-	6,  // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
-	5,  // 2: muster.v1.DumpResponse.groups:type_name -> muster.v1.StackGroup
-	6,  // 3: muster.v1.StackGroup.example:type_name -> muster.v1.RankDump
-	20, // 4: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
-	21, // 5: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
-	8,  // 6: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
-	8,  // 7: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
-	11, // 8: muster.v1.OutputQuery.series:type_name -> muster.v1.SeriesAxis
-	22, // 9: muster.v1.Series.kinds:type_name -> muster.v1.Series.Values
-	25, // 10: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
-	9,  // 11: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
-	6,  // 12: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
-	9,  // 13: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
-	15, // 14: muster.v1.HostOutput.fates:type_name -> muster.v1.LogFatesQuery
-	26, // 15: muster.v1.HostOutput.participants:type_name -> muster.v1.Participant
-	12, // 16: muster.v1.HostOutput.series:type_name -> muster.v1.Series
-	16, // 17: muster.v1.TailsReceipt.fates:type_name -> muster.v1.LogFates
-	23, // 18: muster.v1.LogFatesQuery.worlds:type_name -> muster.v1.LogFatesQuery.World
-	24, // 19: muster.v1.LogFates.fates:type_name -> muster.v1.LogFates.Fate
-	9,  // 20: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
-	8,  // 21: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
-	9,  // 22: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
-	0,  // 23: muster.v1.LogFates.Fate.kind:type_name -> muster.v1.LogFates.Kind
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	21, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
+	3,  // 1: muster.v1.LogsResponse.results:type_name -> muster.v1.KeptFiles
+	3,  // 2: muster.v1.KeptFilesQuery.from:type_name -> muster.v1.KeptFiles
+	8,  // 3: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
+	7,  // 4: muster.v1.DumpResponse.groups:type_name -> muster.v1.StackGroup
+	8,  // 5: muster.v1.StackGroup.example:type_name -> muster.v1.RankDump
+	22, // 6: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
+	23, // 7: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
+	3,  // 8: muster.v1.LogsCursor.log:type_name -> muster.v1.KeptFiles
+	10, // 9: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
+	10, // 10: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
+	13, // 11: muster.v1.OutputQuery.series:type_name -> muster.v1.SeriesAxis
+	4,  // 12: muster.v1.OutputQuery.kept:type_name -> muster.v1.KeptFilesQuery
+	24, // 13: muster.v1.Series.kinds:type_name -> muster.v1.Series.Values
+	27, // 14: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
+	11, // 15: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
+	8,  // 16: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
+	11, // 17: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
+	17, // 18: muster.v1.HostOutput.fates:type_name -> muster.v1.LogFatesQuery
+	28, // 19: muster.v1.HostOutput.participants:type_name -> muster.v1.Participant
+	14, // 20: muster.v1.HostOutput.series:type_name -> muster.v1.Series
+	3,  // 21: muster.v1.HostOutput.kept:type_name -> muster.v1.KeptFiles
+	18, // 22: muster.v1.TailsReceipt.fates:type_name -> muster.v1.LogFates
+	25, // 23: muster.v1.LogFatesQuery.worlds:type_name -> muster.v1.LogFatesQuery.World
+	26, // 24: muster.v1.LogFates.fates:type_name -> muster.v1.LogFates.Fate
+	11, // 25: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
+	10, // 26: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
+	11, // 27: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
+	0,  // 28: muster.v1.LogFates.Fate.kind:type_name -> muster.v1.LogFates.Kind
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_output_proto_init() }
@@ -2163,15 +2500,17 @@ func file_muster_v1_output_proto_init() {
 	file_muster_v1_collectives_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_output_proto_msgTypes[0].OneofWrappers = []any{}
-	file_muster_v1_output_proto_msgTypes[2].OneofWrappers = []any{}
-	file_muster_v1_output_proto_msgTypes[9].OneofWrappers = []any{}
+	file_muster_v1_output_proto_msgTypes[3].OneofWrappers = []any{}
+	file_muster_v1_output_proto_msgTypes[4].OneofWrappers = []any{}
+	file_muster_v1_output_proto_msgTypes[8].OneofWrappers = []any{}
+	file_muster_v1_output_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_output_proto_rawDesc), len(file_muster_v1_output_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

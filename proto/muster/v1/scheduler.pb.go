@@ -106,7 +106,11 @@ type TeamLimits struct {
 	// Memory for each CPU of such a rank, unless the default for GPUs applies; 0 = no default.
 	DefaultMemoryBytesPerCpu uint64 `protobuf:"varint,602,opt,name=default_memory_bytes_per_cpu,json=defaultMemoryBytesPerCpu,proto3" json:"default_memory_bytes_per_cpu,omitempty"`
 	// Sorted by user; at most 64. Only SetTeamRequest.allow and .disallow change them.
-	Allowances    []*UserAllowance `protobuf:"bytes,740,rep,name=allowances,proto3" json:"allowances,omitempty"`
+	Allowances []*UserAllowance `protobuf:"bytes,740,rep,name=allowances,proto3" json:"allowances,omitempty"`
+	// The team's members read each other's output, stacks, command lines and variables, except those
+	// of private worlds. Otherwise only the owner and administrators do, if a world has a Unix user
+	// or an environment.
+	ShareOutput   bool `protobuf:"varint,850,opt,name=share_output,json=shareOutput,proto3" json:"share_output,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -237,6 +241,13 @@ func (x *TeamLimits) GetAllowances() []*UserAllowance {
 		return x.Allowances
 	}
 	return nil
+}
+
+func (x *TeamLimits) GetShareOutput() bool {
+	if x != nil {
+		return x.ShareOutput
+	}
+	return false
 }
 
 // UserAllowance lets one user of a team have more than the others, until a date.
@@ -2851,7 +2862,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/system.proto\x1a\x18muster/v1/timeline.proto\x1a\x15muster/v1/world.proto\"\xc9\x05\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x18muster/v1/forecast.proto\x1a\x1bmuster/v1/job_summary.proto\x1a\x16muster/v1/system.proto\x1a\x18muster/v1/timeline.proto\x1a\x15muster/v1/world.proto\"\xed\x05\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -2869,7 +2880,8 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x1cdefault_memory_bytes_per_cpu\x18\xda\x04 \x01(\x04R\x18defaultMemoryBytesPerCpu\x129\n" +
 	"\n" +
 	"allowances\x18\xe4\x05 \x03(\v2\x18.muster.v1.UserAllowanceR\n" +
-	"allowancesB\a\n" +
+	"allowances\x12\"\n" +
+	"\fshare_output\x18\xd2\x06 \x01(\bR\vshareOutputB\a\n" +
 	"\x05_gpusB\v\n" +
 	"\t_max_gpusB\b\n" +
 	"\x06_slotsB\f\n" +

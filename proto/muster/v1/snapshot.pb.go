@@ -948,9 +948,9 @@ type PastJob struct {
 	EndedNs int64 `protobuf:"varint,2,opt,name=ended_ns,json=endedNs,proto3" json:"ended_ns,omitempty"`
 	// The encoded JobSummary.
 	Summary []byte `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
-	// Of a private job: as WorldRecord.unix_user.
+	// As WorldRecord.unix_user. Before rules of version 8, only a private job has it.
 	UnixUser string `protobuf:"bytes,345,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
-	// Of a private job: as WorldRecord.owner_serial.
+	// As WorldRecord.owner_serial, likewise.
 	OwnerSerial   uint64 `protobuf:"varint,346,opt,name=owner_serial,json=ownerSerial,proto3" json:"owner_serial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1265,7 +1265,9 @@ type JobRecord struct {
 	// The owner's time limit for each role, without a priority. Empty if the spec has that choice.
 	SubmittedLimits []*WorldRecord_Submitted `protobuf:"bytes,712,rep,name=submitted_limits,json=submittedLimits,proto3" json:"submitted_limits,omitempty"`
 	// As WorldRecord.from_non_admin.
-	FromNonAdmin  bool `protobuf:"varint,850,opt,name=from_non_admin,json=fromNonAdmin,proto3" json:"from_non_admin,omitempty"`
+	FromNonAdmin bool `protobuf:"varint,850,opt,name=from_non_admin,json=fromNonAdmin,proto3" json:"from_non_admin,omitempty"`
+	// As WorldRecord.account_id.
+	AccountId     uint32 `protobuf:"varint,851,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1543,6 +1545,13 @@ func (x *JobRecord) GetFromNonAdmin() bool {
 		return x.FromNonAdmin
 	}
 	return false
+}
+
+func (x *JobRecord) GetAccountId() uint32 {
+	if x != nil {
+		return x.AccountId
+	}
+	return 0
 }
 
 // TaskHosts records how the tasks of an array have ended on each host.
@@ -2559,7 +2568,9 @@ type WorldRecord struct {
 	// The version of the rules under which it or its job was submitted; 0 before version 8.
 	Rules uint32 `protobuf:"varint,850,opt,name=rules,proto3" json:"rules,omitempty"`
 	// Its submitter was no administrator. Never set before rules of version 8.
-	FromNonAdmin  bool `protobuf:"varint,851,opt,name=from_non_admin,json=fromNonAdmin,proto3" json:"from_non_admin,omitempty"`
+	FromNonAdmin bool `protobuf:"varint,851,opt,name=from_non_admin,json=fromNonAdmin,proto3" json:"from_non_admin,omitempty"`
+	// As SpawnOrder.account_id.
+	AccountId     uint32 `protobuf:"varint,852,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3341,6 +3352,13 @@ func (x *WorldRecord) GetFromNonAdmin() bool {
 		return x.FromNonAdmin
 	}
 	return false
+}
+
+func (x *WorldRecord) GetAccountId() uint32 {
+	if x != nil {
+		return x.AccountId
+	}
+	return 0
 }
 
 // Predecessor stands for the runs of a world that the state has given up on one host, and that may
@@ -5770,7 +5788,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"latest_run\x18\xe2\x04 \x01(\v2\x14.muster.v1.LatestRunR\tlatestRun\x12$\n" +
 	"\x04bill\x18\xbc\x05 \x01(\v2\x0f.muster.v1.BillR\x04bill\x12\x1c\n" +
-	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\xbd\x12\n" +
+	"\tbilled_ns\x18\xbd\x05 \x01(\x03R\bbilledNs\"\xdd\x12\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -5812,7 +5830,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x15priority_by_allowance\x18\xe4\x05 \x01(\bR\x13priorityByAllowance\x120\n" +
 	"\bdeferral\x18\xc7\x05 \x01(\v2\x13.muster.v1.DeferralR\bdeferral\x12L\n" +
 	"\x10submitted_limits\x18\xc8\x05 \x03(\v2 .muster.v1.WorldRecord.SubmittedR\x0fsubmittedLimits\x12%\n" +
-	"\x0efrom_non_admin\x18\xd2\x06 \x01(\bR\ffromNonAdmin\x1a\x99\x01\n" +
+	"\x0efrom_non_admin\x18\xd2\x06 \x01(\bR\ffromNonAdmin\x12\x1e\n" +
+	"\n" +
+	"account_id\x18\xd3\x06 \x01(\rR\taccountId\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -5932,7 +5952,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
 	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\x12%\n" +
-	"\x0efrom_non_admin\x18\xd2\x06 \x01(\bR\ffromNonAdmin\"\xa1#\n" +
+	"\x0efrom_non_admin\x18\xd2\x06 \x01(\bR\ffromNonAdmin\"\xc1#\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -6062,7 +6082,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x12restarted_in_place\x18\xa5\x06 \x01(\x04R\x10restartedInPlace\x12I\n" +
 	"\rafter_restore\x18\xc8\x06 \x01(\x0e2#.muster.v1.WorldRecord.AfterRestoreR\fafterRestore\x12\x15\n" +
 	"\x05rules\x18\xd2\x06 \x01(\rR\x05rules\x12%\n" +
-	"\x0efrom_non_admin\x18\xd3\x06 \x01(\bR\ffromNonAdmin\x1a\xa1\x01\n" +
+	"\x0efrom_non_admin\x18\xd3\x06 \x01(\bR\ffromNonAdmin\x12\x1e\n" +
+	"\n" +
+	"account_id\x18\xd4\x06 \x01(\rR\taccountId\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +

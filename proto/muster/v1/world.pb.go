@@ -568,7 +568,7 @@ func (x RestartPolicy_Ranks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RestartPolicy_Ranks.Descriptor instead.
 func (RestartPolicy_Ranks) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{7, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // State of the run.
@@ -629,7 +629,7 @@ func (x Assignment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Assignment_State.Descriptor instead.
 func (Assignment_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{10, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11, 0}
 }
 
 // ImageWait tells why a run with an image may not start yet.
@@ -682,7 +682,7 @@ func (x Assignment_ImageWait) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Assignment_ImageWait.Descriptor instead.
 func (Assignment_ImageWait) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{10, 1}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11, 1}
 }
 
 // State is how far the parked process has come.
@@ -735,7 +735,7 @@ func (x Standby_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Standby_State.Descriptor instead.
 func (Standby_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // Fault determines whether the restart that follows is counted.
@@ -812,7 +812,7 @@ func (x Cause_Fault) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cause_Fault.Descriptor instead.
 func (Cause_Fault) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16, 0}
 }
 
 // Occasion is a reason for a mail. It concerns a whole job, and never one task or replica.
@@ -881,7 +881,7 @@ func (x Mail_Occasion) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Mail_Occasion.Descriptor instead.
 func (Mail_Occasion) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{26, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // Kind decides whether the owner may release the job.
@@ -934,7 +934,7 @@ func (x Hold_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Hold_Kind.Descriptor instead.
 func (Hold_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30, 0}
 }
 
 // Kind of the event.
@@ -1125,7 +1125,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{31, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{32, 0}
 }
 
 // Scope is the part of a job that starts again.
@@ -1182,7 +1182,7 @@ func (x Restart_Scope) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Restart_Scope.Descriptor instead.
 func (Restart_Scope) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{32, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{33, 0}
 }
 
 // Kind is what is wrong. Of several kinds, a job shows the first.
@@ -1251,7 +1251,7 @@ func (x Trouble_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trouble_Kind.Descriptor instead.
 func (Trouble_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{35, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{36, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -1495,8 +1495,10 @@ type Exec struct {
 	// Hosts read the collectives of each Python process that uses torch.distributed. A host without
 	// the feature "collectives" runs its ranks unwatched.
 	WatchCollectives bool `protobuf:"varint,450,opt,name=watch_collectives,json=watchCollectives,proto3" json:"watch_collectives,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// A script that runs as it was submitted. A new program and a repetition of the job drop it.
+	PinnedScript  *PinnedScript `protobuf:"bytes,850,opt,name=pinned_script,json=pinnedScript,proto3" json:"pinned_script,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Exec) Reset() {
@@ -1662,6 +1664,79 @@ func (x *Exec) GetWatchCollectives() bool {
 	return false
 }
 
+func (x *Exec) GetPinnedScript() *PinnedScript {
+	if x != nil {
+		return x.PinnedScript
+	}
+	return nil
+}
+
+// PinnedScript is a file that a command names, and whose content is stored with the job. If the
+// file has changed at the start of a rank, the host runs a copy of the stored content beside it. An
+// agent of v1.6.0 runs the file as it is.
+type PinnedScript struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first word of Exec.program and Exec.args with this text is the path of the file.
+	Word string `protobuf:"bytes,1,opt,name=word,proto3" json:"word,omitempty"`
+	// Start of the content in the unpacked Environment.script, which the roles of a job share.
+	Offset uint32 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	// Number of its bytes.
+	Size          uint32 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PinnedScript) Reset() {
+	*x = PinnedScript{}
+	mi := &file_muster_v1_world_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PinnedScript) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PinnedScript) ProtoMessage() {}
+
+func (x *PinnedScript) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PinnedScript.ProtoReflect.Descriptor instead.
+func (*PinnedScript) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PinnedScript) GetWord() string {
+	if x != nil {
+		return x.Word
+	}
+	return ""
+}
+
+func (x *PinnedScript) GetOffset() uint32 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *PinnedScript) GetSize() uint32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 // Image is the software that a program brings along. Credentials for its registry are the secret
 // variable MUSTER_IMAGE_CREDENTIALS of the Exec, which the program does not get.
 type Image struct {
@@ -1683,7 +1758,7 @@ type Image struct {
 
 func (x *Image) Reset() {
 	*x = Image{}
-	mi := &file_muster_v1_world_proto_msgTypes[4]
+	mi := &file_muster_v1_world_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1695,7 +1770,7 @@ func (x *Image) String() string {
 func (*Image) ProtoMessage() {}
 
 func (x *Image) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[4]
+	mi := &file_muster_v1_world_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1708,7 +1783,7 @@ func (x *Image) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Image.ProtoReflect.Descriptor instead.
 func (*Image) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Image) GetName() string {
@@ -1754,7 +1829,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_muster_v1_world_proto_msgTypes[5]
+	mi := &file_muster_v1_world_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1841,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[5]
+	mi := &file_muster_v1_world_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1854,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Mount) GetSource() string {
@@ -1817,14 +1892,17 @@ type SecretVariable struct {
 	Fingerprint string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	// Set by the cluster: the name that the ciphertext is bound to, if it is not that of the world.
 	// See UpsertWorldRequest.numbered.
-	SealedFor     string `protobuf:"bytes,285,opt,name=sealed_for,json=sealedFor,proto3" json:"sealed_for,omitempty"`
+	SealedFor string `protobuf:"bytes,285,opt,name=sealed_for,json=sealedFor,proto3" json:"sealed_for,omitempty"`
+	// Set by the cluster: this is one of Exec.variables, and is only stored encrypted. Answers and
+	// spawn orders have it there again.
+	IsPlain       bool `protobuf:"varint,850,opt,name=is_plain,json=isPlain,proto3" json:"is_plain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SecretVariable) Reset() {
 	*x = SecretVariable{}
-	mi := &file_muster_v1_world_proto_msgTypes[6]
+	mi := &file_muster_v1_world_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +1914,7 @@ func (x *SecretVariable) String() string {
 func (*SecretVariable) ProtoMessage() {}
 
 func (x *SecretVariable) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[6]
+	mi := &file_muster_v1_world_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +1927,7 @@ func (x *SecretVariable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretVariable.ProtoReflect.Descriptor instead.
 func (*SecretVariable) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SecretVariable) GetName() string {
@@ -1887,6 +1965,13 @@ func (x *SecretVariable) GetSealedFor() string {
 	return ""
 }
 
+func (x *SecretVariable) GetIsPlain() bool {
+	if x != nil {
+		return x.IsPlain
+	}
+	return false
+}
+
 // RestartPolicy determines which ranks start again after a failure, and how often.
 type RestartPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1913,7 +1998,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_muster_v1_world_proto_msgTypes[7]
+	mi := &file_muster_v1_world_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +2010,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[7]
+	mi := &file_muster_v1_world_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1938,7 +2023,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RestartPolicy) GetRanks() RestartPolicy_Ranks {
@@ -2006,7 +2091,7 @@ type HangPolicy struct {
 
 func (x *HangPolicy) Reset() {
 	*x = HangPolicy{}
-	mi := &file_muster_v1_world_proto_msgTypes[8]
+	mi := &file_muster_v1_world_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2018,7 +2103,7 @@ func (x *HangPolicy) String() string {
 func (*HangPolicy) ProtoMessage() {}
 
 func (x *HangPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[8]
+	mi := &file_muster_v1_world_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2116,7 @@ func (x *HangPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HangPolicy.ProtoReflect.Descriptor instead.
 func (*HangPolicy) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HangPolicy) GetAfterNs() int64 {
@@ -2068,7 +2153,7 @@ type PhaseLimit struct {
 
 func (x *PhaseLimit) Reset() {
 	*x = PhaseLimit{}
-	mi := &file_muster_v1_world_proto_msgTypes[9]
+	mi := &file_muster_v1_world_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2165,7 @@ func (x *PhaseLimit) String() string {
 func (*PhaseLimit) ProtoMessage() {}
 
 func (x *PhaseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[9]
+	mi := &file_muster_v1_world_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2178,7 @@ func (x *PhaseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PhaseLimit.ProtoReflect.Descriptor instead.
 func (*PhaseLimit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PhaseLimit) GetPhase() string {
@@ -2133,7 +2218,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2145,7 +2230,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2158,7 +2243,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Assignment) GetState() Assignment_State {
@@ -2251,7 +2336,7 @@ type Exit struct {
 
 func (x *Exit) Reset() {
 	*x = Exit{}
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2348,7 @@ func (x *Exit) String() string {
 func (*Exit) ProtoMessage() {}
 
 func (x *Exit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2361,7 @@ func (x *Exit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exit.ProtoReflect.Descriptor instead.
 func (*Exit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Exit) GetCode() uint32 {
@@ -2403,7 +2488,7 @@ type RankUsage struct {
 
 func (x *RankUsage) Reset() {
 	*x = RankUsage{}
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2415,7 +2500,7 @@ func (x *RankUsage) String() string {
 func (*RankUsage) ProtoMessage() {}
 
 func (x *RankUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2428,7 +2513,7 @@ func (x *RankUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankUsage.ProtoReflect.Descriptor instead.
 func (*RankUsage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RankUsage) GetMemoryBytes() uint64 {
@@ -2483,7 +2568,7 @@ type GPUUsage struct {
 
 func (x *GPUUsage) Reset() {
 	*x = GPUUsage{}
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2495,7 +2580,7 @@ func (x *GPUUsage) String() string {
 func (*GPUUsage) ProtoMessage() {}
 
 func (x *GPUUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2508,7 +2593,7 @@ func (x *GPUUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUUsage.ProtoReflect.Descriptor instead.
 func (*GPUUsage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GPUUsage) GetBusyPercent() uint32 {
@@ -2560,7 +2645,7 @@ type Standby struct {
 
 func (x *Standby) Reset() {
 	*x = Standby{}
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2657,7 @@ func (x *Standby) String() string {
 func (*Standby) ProtoMessage() {}
 
 func (x *Standby) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2670,7 @@ func (x *Standby) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Standby.ProtoReflect.Descriptor instead.
 func (*Standby) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Standby) GetState() Standby_State {
@@ -2661,7 +2746,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2758,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2771,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Cause) GetRank() uint32 {
@@ -2788,7 +2873,7 @@ type Timeouts struct {
 
 func (x *Timeouts) Reset() {
 	*x = Timeouts{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2800,7 +2885,7 @@ func (x *Timeouts) String() string {
 func (*Timeouts) ProtoMessage() {}
 
 func (x *Timeouts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2813,7 +2898,7 @@ func (x *Timeouts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timeouts.ProtoReflect.Descriptor instead.
 func (*Timeouts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Timeouts) GetReportIntervalNs() int64 {
@@ -2963,7 +3048,7 @@ type WorldSpec struct {
 
 func (x *WorldSpec) Reset() {
 	*x = WorldSpec{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +3060,7 @@ func (x *WorldSpec) String() string {
 func (*WorldSpec) ProtoMessage() {}
 
 func (x *WorldSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +3073,7 @@ func (x *WorldSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSpec.ProtoReflect.Descriptor instead.
 func (*WorldSpec) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WorldSpec) GetWorld() string {
@@ -3259,7 +3344,7 @@ type CallerLease struct {
 
 func (x *CallerLease) Reset() {
 	*x = CallerLease{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3356,7 @@ func (x *CallerLease) String() string {
 func (*CallerLease) ProtoMessage() {}
 
 func (x *CallerLease) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3369,7 @@ func (x *CallerLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLease.ProtoReflect.Descriptor instead.
 func (*CallerLease) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CallerLease) GetId() []byte {
@@ -3329,7 +3414,7 @@ type Ulimits struct {
 
 func (x *Ulimits) Reset() {
 	*x = Ulimits{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3426,7 @@ func (x *Ulimits) String() string {
 func (*Ulimits) ProtoMessage() {}
 
 func (x *Ulimits) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3439,7 @@ func (x *Ulimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimits.ProtoReflect.Descriptor instead.
 func (*Ulimits) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Ulimits) GetUmask() uint32 {
@@ -3408,7 +3493,7 @@ type Elastic struct {
 
 func (x *Elastic) Reset() {
 	*x = Elastic{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3420,7 +3505,7 @@ func (x *Elastic) String() string {
 func (*Elastic) ProtoMessage() {}
 
 func (x *Elastic) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3433,7 +3518,7 @@ func (x *Elastic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elastic.ProtoReflect.Descriptor instead.
 func (*Elastic) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Elastic) GetMinProcs() uint32 {
@@ -3468,7 +3553,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3480,7 +3565,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3493,7 +3578,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -3518,7 +3603,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3530,7 +3615,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3543,7 +3628,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -3591,7 +3676,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3603,7 +3688,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3616,7 +3701,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -3688,7 +3773,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3700,7 +3785,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3713,7 +3798,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -3807,7 +3892,7 @@ type NodeRates struct {
 
 func (x *NodeRates) Reset() {
 	*x = NodeRates{}
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3819,7 +3904,7 @@ func (x *NodeRates) String() string {
 func (*NodeRates) ProtoMessage() {}
 
 func (x *NodeRates) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3832,7 +3917,7 @@ func (x *NodeRates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRates.ProtoReflect.Descriptor instead.
 func (*NodeRates) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeRates) GetLeastCpus() uint32 {
@@ -3891,7 +3976,7 @@ type Mail struct {
 
 func (x *Mail) Reset() {
 	*x = Mail{}
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3903,7 +3988,7 @@ func (x *Mail) String() string {
 func (*Mail) ProtoMessage() {}
 
 func (x *Mail) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3916,7 +4001,7 @@ func (x *Mail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mail.ProtoReflect.Descriptor instead.
 func (*Mail) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Mail) GetOccasions() []Mail_Occasion {
@@ -3946,7 +4031,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4043,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[27]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4056,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -4010,7 +4095,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4107,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[28]
+	mi := &file_muster_v1_world_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +4120,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -4097,7 +4182,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4109,7 +4194,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[29]
+	mi := &file_muster_v1_world_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4122,7 +4207,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Hold) GetKind() Hold_Kind {
@@ -4169,7 +4254,7 @@ type Deferral struct {
 
 func (x *Deferral) Reset() {
 	*x = Deferral{}
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4266,7 @@ func (x *Deferral) String() string {
 func (*Deferral) ProtoMessage() {}
 
 func (x *Deferral) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[30]
+	mi := &file_muster_v1_world_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4279,7 @@ func (x *Deferral) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deferral.ProtoReflect.Descriptor instead.
 func (*Deferral) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Deferral) GetHold() *Hold {
@@ -4276,7 +4361,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4373,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[31]
+	mi := &file_muster_v1_world_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4386,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{31}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -4485,7 +4570,7 @@ type Restart struct {
 
 func (x *Restart) Reset() {
 	*x = Restart{}
-	mi := &file_muster_v1_world_proto_msgTypes[32]
+	mi := &file_muster_v1_world_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4497,7 +4582,7 @@ func (x *Restart) String() string {
 func (*Restart) ProtoMessage() {}
 
 func (x *Restart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[32]
+	mi := &file_muster_v1_world_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4510,7 +4595,7 @@ func (x *Restart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restart.ProtoReflect.Descriptor instead.
 func (*Restart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{32}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Restart) GetScope() Restart_Scope {
@@ -4535,14 +4620,16 @@ type WorldDrop struct {
 	// Too many worlds had ended. Else it was deleted, or its retention had passed.
 	Displaced bool `protobuf:"varint,2,opt,name=displaced,proto3" json:"displaced,omitempty"`
 	// Time since its end, nanoseconds.
-	AgeNs         int64 `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`
+	AgeNs int64 `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`
+	// It is a task or replica that was deleted by itself. It needs rules of version 8.
+	PartDeleted   bool `protobuf:"varint,850,opt,name=part_deleted,json=partDeleted,proto3" json:"part_deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[33]
+	mi := &file_muster_v1_world_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4554,7 +4641,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[33]
+	mi := &file_muster_v1_world_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4567,7 +4654,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{33}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -4591,6 +4678,13 @@ func (x *WorldDrop) GetAgeNs() int64 {
 	return 0
 }
 
+func (x *WorldDrop) GetPartDeleted() bool {
+	if x != nil {
+		return x.PartDeleted
+	}
+	return false
+}
+
 // Replica is the part of a job that a world is.
 type Replica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4612,7 +4706,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[34]
+	mi := &file_muster_v1_world_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4624,7 +4718,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[34]
+	mi := &file_muster_v1_world_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4637,7 +4731,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{34}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Replica) GetJob() string {
@@ -4699,7 +4793,7 @@ type Trouble struct {
 
 func (x *Trouble) Reset() {
 	*x = Trouble{}
-	mi := &file_muster_v1_world_proto_msgTypes[35]
+	mi := &file_muster_v1_world_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4711,7 +4805,7 @@ func (x *Trouble) String() string {
 func (*Trouble) ProtoMessage() {}
 
 func (x *Trouble) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[35]
+	mi := &file_muster_v1_world_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4724,7 +4818,7 @@ func (x *Trouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
 func (*Trouble) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{35}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Trouble) GetKind() Trouble_Kind {
@@ -4770,7 +4864,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\xec\x05\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xab\x06\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -4794,12 +4888,17 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05steps\x18\x90\x03 \x01(\bR\x05steps\x12\x17\n" +
 	"\x06script\x18\x91\x03 \x01(\tR\x06script\x12'\n" +
 	"\x05image\x18\x9a\x03 \x01(\v2\x10.muster.v1.ImageR\x05image\x12,\n" +
-	"\x11watch_collectives\x18\xc2\x03 \x01(\bR\x10watchCollectives\"Q\n" +
+	"\x11watch_collectives\x18\xc2\x03 \x01(\bR\x10watchCollectives\x12=\n" +
+	"\rpinned_script\x18\xd2\x06 \x01(\v2\x17.muster.v1.PinnedScriptR\fpinnedScript\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
 	"\x0fSIGNAL_TO_GROUP\x10\x02B\x06\n" +
-	"\x04_mpi\"z\n" +
+	"\x04_mpi\"N\n" +
+	"\fPinnedScript\x12\x12\n" +
+	"\x04word\x18\x01 \x01(\tR\x04word\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\rR\x06offset\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\rR\x04size\"z\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12(\n" +
@@ -4808,14 +4907,15 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05Mount\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1b\n" +
-	"\tread_only\x18\x03 \x01(\bR\breadOnly\"\xa3\x01\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\"\xbf\x01\n" +
 	"\x0eSecretVariable\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x1e\n" +
 	"\n" +
-	"sealed_for\x18\x9d\x02 \x01(\tR\tsealedForB\b\n" +
+	"sealed_for\x18\x9d\x02 \x01(\tR\tsealedFor\x12\x1a\n" +
+	"\bis_plain\x18\xd2\x06 \x01(\bR\aisPlainB\b\n" +
 	"\x06_value\"\xc7\x02\n" +
 	"\rRestartPolicy\x124\n" +
 	"\x05ranks\x18\x01 \x01(\x0e2\x1e.muster.v1.RestartPolicy.RanksR\x05ranks\x12!\n" +
@@ -5153,11 +5253,12 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSCOPE_RANKS\x10\x01\x12\x0f\n" +
 	"\vSCOPE_WORLD\x10\x02\x12\r\n" +
-	"\tSCOPE_JOB\x10\x03\"Z\n" +
+	"\tSCOPE_JOB\x10\x03\"~\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +
-	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\"\x9c\x01\n" +
+	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\x12\"\n" +
+	"\fpart_deleted\x18\xd2\x06 \x01(\bR\vpartDeleted\"\x9c\x01\n" +
 	"\aReplica\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -5242,7 +5343,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
 	(Mode)(0),                 // 1: muster.v1.Mode
@@ -5266,98 +5367,100 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*ProcRef)(nil),           // 19: muster.v1.ProcRef
 	(*Shape)(nil),             // 20: muster.v1.Shape
 	(*Exec)(nil),              // 21: muster.v1.Exec
-	(*Image)(nil),             // 22: muster.v1.Image
-	(*Mount)(nil),             // 23: muster.v1.Mount
-	(*SecretVariable)(nil),    // 24: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),     // 25: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),        // 26: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),        // 27: muster.v1.PhaseLimit
-	(*Assignment)(nil),        // 28: muster.v1.Assignment
-	(*Exit)(nil),              // 29: muster.v1.Exit
-	(*RankUsage)(nil),         // 30: muster.v1.RankUsage
-	(*GPUUsage)(nil),          // 31: muster.v1.GPUUsage
-	(*Standby)(nil),           // 32: muster.v1.Standby
-	(*Cause)(nil),             // 33: muster.v1.Cause
-	(*Timeouts)(nil),          // 34: muster.v1.Timeouts
-	(*WorldSpec)(nil),         // 35: muster.v1.WorldSpec
-	(*CallerLease)(nil),       // 36: muster.v1.CallerLease
-	(*Ulimits)(nil),           // 37: muster.v1.Ulimits
-	(*Elastic)(nil),           // 38: muster.v1.Elastic
-	(*Upload)(nil),            // 39: muster.v1.Upload
-	(*Archive)(nil),           // 40: muster.v1.Archive
-	(*Environment)(nil),       // 41: muster.v1.Environment
-	(*Resources)(nil),         // 42: muster.v1.Resources
-	(*NodeRates)(nil),         // 43: muster.v1.NodeRates
-	(*Mail)(nil),              // 44: muster.v1.Mail
-	(*TimeWarning)(nil),       // 45: muster.v1.TimeWarning
-	(*Condition)(nil),         // 46: muster.v1.Condition
-	(*Hold)(nil),              // 47: muster.v1.Hold
-	(*Deferral)(nil),          // 48: muster.v1.Deferral
-	(*Event)(nil),             // 49: muster.v1.Event
-	(*Restart)(nil),           // 50: muster.v1.Restart
-	(*WorldDrop)(nil),         // 51: muster.v1.WorldDrop
-	(*Replica)(nil),           // 52: muster.v1.Replica
-	(*Trouble)(nil),           // 53: muster.v1.Trouble
-	(*GPUFault)(nil),          // 54: muster.v1.GPUFault
-	(*Detail)(nil),            // 55: muster.v1.Detail
+	(*PinnedScript)(nil),      // 22: muster.v1.PinnedScript
+	(*Image)(nil),             // 23: muster.v1.Image
+	(*Mount)(nil),             // 24: muster.v1.Mount
+	(*SecretVariable)(nil),    // 25: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),     // 26: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),        // 27: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),        // 28: muster.v1.PhaseLimit
+	(*Assignment)(nil),        // 29: muster.v1.Assignment
+	(*Exit)(nil),              // 30: muster.v1.Exit
+	(*RankUsage)(nil),         // 31: muster.v1.RankUsage
+	(*GPUUsage)(nil),          // 32: muster.v1.GPUUsage
+	(*Standby)(nil),           // 33: muster.v1.Standby
+	(*Cause)(nil),             // 34: muster.v1.Cause
+	(*Timeouts)(nil),          // 35: muster.v1.Timeouts
+	(*WorldSpec)(nil),         // 36: muster.v1.WorldSpec
+	(*CallerLease)(nil),       // 37: muster.v1.CallerLease
+	(*Ulimits)(nil),           // 38: muster.v1.Ulimits
+	(*Elastic)(nil),           // 39: muster.v1.Elastic
+	(*Upload)(nil),            // 40: muster.v1.Upload
+	(*Archive)(nil),           // 41: muster.v1.Archive
+	(*Environment)(nil),       // 42: muster.v1.Environment
+	(*Resources)(nil),         // 43: muster.v1.Resources
+	(*NodeRates)(nil),         // 44: muster.v1.NodeRates
+	(*Mail)(nil),              // 45: muster.v1.Mail
+	(*TimeWarning)(nil),       // 46: muster.v1.TimeWarning
+	(*Condition)(nil),         // 47: muster.v1.Condition
+	(*Hold)(nil),              // 48: muster.v1.Hold
+	(*Deferral)(nil),          // 49: muster.v1.Deferral
+	(*Event)(nil),             // 50: muster.v1.Event
+	(*Restart)(nil),           // 51: muster.v1.Restart
+	(*WorldDrop)(nil),         // 52: muster.v1.WorldDrop
+	(*Replica)(nil),           // 53: muster.v1.Replica
+	(*Trouble)(nil),           // 54: muster.v1.Trouble
+	(*GPUFault)(nil),          // 55: muster.v1.GPUFault
+	(*Detail)(nil),            // 56: muster.v1.Detail
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
 	18, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	24, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	25, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	7,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	22, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
-	23, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
-	8,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	27, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
-	9,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	29, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	10, // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
-	30, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	32, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	31, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
-	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	29, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	54, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	55, // 18: muster.v1.Cause.detail:type_name -> muster.v1.Detail
-	20, // 19: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	21, // 20: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 21: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	34, // 22: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	18, // 23: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	25, // 24: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	26, // 25: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	42, // 26: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	45, // 27: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	38, // 28: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	39, // 29: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	41, // 30: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	37, // 31: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	36, // 32: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
-	44, // 33: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
-	43, // 34: muster.v1.Resources.node_rates:type_name -> muster.v1.NodeRates
-	13, // 35: muster.v1.Mail.occasions:type_name -> muster.v1.Mail.Occasion
-	3,  // 36: muster.v1.Condition.status:type_name -> muster.v1.Status
-	55, // 37: muster.v1.Condition.detail:type_name -> muster.v1.Detail
-	14, // 38: muster.v1.Hold.kind:type_name -> muster.v1.Hold.Kind
-	47, // 39: muster.v1.Deferral.hold:type_name -> muster.v1.Hold
-	15, // 40: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 41: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 42: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 43: muster.v1.Event.health:type_name -> muster.v1.Health
-	29, // 44: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	51, // 45: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	55, // 46: muster.v1.Event.detail:type_name -> muster.v1.Detail
-	50, // 47: muster.v1.Event.restart:type_name -> muster.v1.Restart
-	16, // 48: muster.v1.Restart.scope:type_name -> muster.v1.Restart.Scope
-	12, // 49: muster.v1.Restart.fault:type_name -> muster.v1.Cause.Fault
-	17, // 50: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
-	51, // [51:51] is the sub-list for method output_type
-	51, // [51:51] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	23, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	22, // 5: muster.v1.Exec.pinned_script:type_name -> muster.v1.PinnedScript
+	24, // 6: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	8,  // 7: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
+	28, // 8: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	9,  // 9: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
+	30, // 10: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	10, // 11: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
+	31, // 12: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	33, // 13: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	32, // 14: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	11, // 15: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
+	30, // 16: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	12, // 17: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	55, // 18: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	56, // 19: muster.v1.Cause.detail:type_name -> muster.v1.Detail
+	20, // 20: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	21, // 21: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 22: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	35, // 23: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	18, // 24: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	26, // 25: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	27, // 26: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	43, // 27: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	46, // 28: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	39, // 29: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	40, // 30: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	42, // 31: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	38, // 32: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	37, // 33: muster.v1.WorldSpec.lease:type_name -> muster.v1.CallerLease
+	45, // 34: muster.v1.WorldSpec.mail:type_name -> muster.v1.Mail
+	44, // 35: muster.v1.Resources.node_rates:type_name -> muster.v1.NodeRates
+	13, // 36: muster.v1.Mail.occasions:type_name -> muster.v1.Mail.Occasion
+	3,  // 37: muster.v1.Condition.status:type_name -> muster.v1.Status
+	56, // 38: muster.v1.Condition.detail:type_name -> muster.v1.Detail
+	14, // 39: muster.v1.Hold.kind:type_name -> muster.v1.Hold.Kind
+	48, // 40: muster.v1.Deferral.hold:type_name -> muster.v1.Hold
+	15, // 41: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 42: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 43: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 44: muster.v1.Event.health:type_name -> muster.v1.Health
+	30, // 45: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	52, // 46: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	56, // 47: muster.v1.Event.detail:type_name -> muster.v1.Detail
+	51, // 48: muster.v1.Event.restart:type_name -> muster.v1.Restart
+	16, // 49: muster.v1.Restart.scope:type_name -> muster.v1.Restart.Scope
+	12, // 50: muster.v1.Restart.fault:type_name -> muster.v1.Cause.Fault
+	17, // 51: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -5368,18 +5471,18 @@ func file_muster_v1_world_proto_init() {
 	file_muster_v1_gpu_proto_init()
 	file_muster_v1_reason_proto_init()
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[6].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[17].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[19].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[24].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[7].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[14].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[18].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[20].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      18,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -8,6 +8,8 @@ const (
 	MaxMarks = 512
 	// MaxFates bounds the worlds of a query for the fates of logs.
 	MaxFates = 512
+	// MaxKept bounds the answer to a KeptFilesQuery for logs, and MaxResults that for results.
+	MaxKept, MaxResults = 128, 8
 	// MaxOffset keeps sums of offsets from overflowing.
 	MaxOffset = 1 << 60
 	// MaxPoints bounds the points of a series, and Kinds is the number of its quantities.

@@ -24,6 +24,9 @@ func OpenLog(path string, limit int64) (io.WriteCloser, error) { return output.O
 // RotatedLog is where a log goes when it is full.
 func RotatedLog(path string) string { return output.RotatedLog(path) }
 
+// FirstLog is where the beginning of a log stays after a second rotation.
+func FirstLog(path string) string { return output.FirstLog(path) }
+
 // TimesOf returns the name of the file with the timestamps of a log.
 func TimesOf(log string) string { return output.TimesOf(log) }
 

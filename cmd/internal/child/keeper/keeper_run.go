@@ -45,6 +45,9 @@ type process struct {
 	parked  *parked       // nil unless a process waits to become the program
 	standby standbyFiles
 
+	runsCopy   bool   // the program is a copy of Spec.Script
+	scriptCopy string // the path of that copy, if it lies among the user's files
+
 	heritage heritage // at the start of the keeper
 	channel  *channel // nil without Spec.Channel; mu guards it once the program runs
 	starting starting
@@ -163,7 +166,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	logFileHangs := k.files.output.CloseLogFile(failure, whyEnded)
 	verdict, endingFileHangs := k.closeChannel(failure, whyEnded)
 	end.verdict = verdict
-	hangs := logFileHangs || endingFileHangs || errorFileHangs || k.stuck
+	hangs := k.removeScriptCopy() || logFileHangs || endingFileHangs || errorFileHangs || k.stuck
 	if hangs {
 		defer k.news.Close() // a thread that outlasts SIGKILL would keep it open
 	}
@@ -176,6 +179,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 func (k *process) failStart(code uint32, err error) {
 	k.pmi.close()
 	k.guard.close()
+	k.removeScriptCopy()
 	late := errors.Is(err, errLate)
 	if !late {
 		k.files.output.StartLogFile(func(string) {}) // the failure of the start matters more

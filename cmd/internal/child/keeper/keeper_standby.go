@@ -120,6 +120,8 @@ func (k *process) prepareStandby(attributes *syscall.ProcAttr, guessed guess) (w
 		return 0, errors.New(guessed.stamp.since(*s.Beside))
 	case k.pmi != nil:
 		status.Unfit = "the program uses PMI"
+	case k.runsCopy:
+		status.Unfit = "its script has changed since it was submitted"
 	case k.files.terminal:
 		status.Unfit = "the rank has a terminal"
 	default:

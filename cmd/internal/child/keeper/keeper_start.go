@@ -33,6 +33,15 @@ func (k *process) start() (pid int, code uint32, err error) {
 	}
 	userErr := userpath.As(s.User, &k.starting.trace, func(files userpath.FS) {
 		s.WorkingDirectory = chooseDirectory(files, s)
+		if s.Script != nil {
+			var word string
+			if word, err = k.pinScript(files, s); err != nil {
+				code = CodeCannotRun
+				return
+			} else if word != "" {
+				s, k.runsCopy = withScript(s, word), true
+			}
+		}
 		file, code, err = inspect(files, s)
 	})
 	if userErr != nil {

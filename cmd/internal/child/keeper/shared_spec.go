@@ -23,12 +23,14 @@ type Spec struct {
 	WorkingDirectory string
 	// SpareDirectory replaces a WorkingDirectory that the user cannot enter; empty = the start fails.
 	SpareDirectory string `json:",omitempty"`
+	// Script is a file of the command that must run as it was submitted; nil = none.
+	Script *Script `json:",omitempty"`
 	// Container has the files that the program sees; nil = those of the host.
 	Container *Container `json:",omitempty"`
 	// Notes are a few short lines for the standard error of the program, before it starts.
 	Notes []string `json:",omitempty"`
-	// Log is the file for the output; empty = the agent passes files, see Files. It is renamed to
-	// Log.1 when it has LogBytes; 0 = never.
+	// Log is the file for the output; empty = the agent passes files, see Files. It is rotated when
+	// it has LogBytes; 0 = never.
 	Log      string
 	LogBytes int64
 	// LogFile is a file of the user that gets a copy of the output. It needs Log; nil = none.
@@ -94,6 +96,15 @@ type Spec struct {
 // command returns the part of a Spec that decides which files it runs.
 func (s *Spec) command() exe.Command {
 	return exe.Command{Program: s.Program, Args: s.Args, Env: s.Env, WorkingDirectory: s.WorkingDirectory}
+}
+
+// Script is the submitted content of a file that a command names, see keeper_script.go.
+type Script struct {
+	// Word is the program or the argument with the path of the file.
+	Word    string
+	Content []byte
+	// SpareDir is a directory of the run to which the user can write; empty = there is none.
+	SpareDir string `json:",omitempty"`
 }
 
 // LogFile is a file of the user that gets the same output as Spec.Log.

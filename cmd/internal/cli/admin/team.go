@@ -37,6 +37,7 @@ type teamFlags struct {
 	defaultTime, maxTime, stopIdleAfter    parse.TimeLimit
 	cpusPerGPU                             parse.CPUs
 	memoryPerGPU, memoryPerCPU             parse.Memory
+	shareOutput                            bool
 }
 
 func newTeamSet(c *base.Globals) *cobra.Command {
@@ -113,6 +114,8 @@ If any team has limits, the queue favors the teams and users with the lowest rec
 		"memory per GPU for new jobs that do not request memory (default: unchanged, initially none)")
 	flags.Var(parse.OrNone{Value: &f.memoryPerCPU}, "default-memory-per-cpu",
 		"memory per CPU for new jobs that do not request memory, unless --default-memory-per-gpu applies (default: unchanged, initially none)")
+	flagdef.Bool(cmd, &f.shareOutput, "share-output", false,
+		"let the team's members read each other's output, stacks, command lines and variables, except those of private jobs")
 	return cmd
 }
 
@@ -128,6 +131,8 @@ func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamR
 		DefaultMilliCpusPerGpu:   uint32(f.cpusPerGPU),
 		DefaultMemoryBytesPerGpu: uint64(f.memoryPerGPU),
 		DefaultMemoryBytesPerCpu: uint64(f.memoryPerCPU),
+
+		ShareOutput: f.shareOutput,
 	}}
 	if f.weight.Value != nil {
 		req.Limits.Weight = *f.weight.Value

@@ -60,7 +60,7 @@ func explainWorldOrJob(ctx context.Context, p render.Printer, cluster *client.Cl
 		return err
 	case found == nil:
 		// OrAbsent detects a known name without a world, and retries if a task has just got its world.
-		return explainAbsent(p, lookup.OrAbsent(ctx, cluster, err, req.World, 0, explain))
+		return explainAbsent(ctx, p, cluster, req.World, lookup.OrAbsent(ctx, cluster, err, req.World, 0, explain))
 	case !req.OneRank:
 		return explainJob(ctx, p, cluster, found, req.Stale)
 	}
@@ -73,9 +73,20 @@ func explainWorldOrJob(ctx context.Context, p render.Printer, cluster *client.Cl
 
 // explainAbsent prints a job's record if err means that only the history has the job, and otherwise
 // returns err. Explain misses such a job if another team has taken its name.
-func explainAbsent(p render.Printer, err error) error {
-	if absent, ok := errors.AsType[*lookup.Absent](err); ok && absent.Found.Job.GetOnlyHistory() {
-		return p.Message(absent.Found, func(t *render.Buffer) { render.HistoryRecord(t, absent.Found.Job) })
+func explainAbsent(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, err error) error {
+	absent, isAbsent := errors.AsType[*lookup.Absent](err)
+	if !isAbsent && !lookup.IsNotFound(err) {
+		return err
+	}
+	notes := resultNotes(ctx, cluster, name) // also for a task of an array in the history
+	if isAbsent && absent.Found.Job.GetOnlyHistory() {
+		return p.Message(absent.Found, func(t *render.Buffer) {
+			render.HistoryRecord(t, absent.Found.Job)
+			writeNotes(t, notes)
+		})
+	}
+	if len(notes) > 0 {
+		return p.Message(&musterv1.ExplainResponse{Notes: notes}, func(t *render.Buffer) { writeNotes(t, notes) })
 	}
 	return err
 }
@@ -87,10 +98,18 @@ func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster
 	}
 	w := answer.GetWorld()
 	mayBeOnlyHistory := w.GetSpec() == nil && render.HasEnded(w)
+	var results []string
+	if (w.GetSpec().GetUpload() != nil || mayBeOnlyHistory) && render.HasEnded(w) && !req.Stale {
+		results = resultNotes(ctx, cluster, req.World)
+		answer.Notes = append(answer.Notes, results...)
+	}
 	if mayBeOnlyHistory && !req.Stale { // The record in the history has more details.
 		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: req.World, Generation: w.Generation})
 		if found.GetJob().GetOnlyHistory() {
-			return p.Message(answer, func(t *render.Buffer) { render.HistoryRecord(t, found.Job) })
+			return p.Message(answer, func(t *render.Buffer) {
+				render.HistoryRecord(t, found.Job)
+				writeNotes(t, results)
+			})
 		}
 	}
 	return p.Message(answer, func(t *render.Buffer) { render.Explanation(t, req, answer) })
@@ -117,14 +136,23 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 			return err
 		}
 	}
+	var results []string
+	hasUpload := func(role *musterv1.RoleSpec) bool { return role.GetWorld().GetUpload() != nil }
+	if slices.ContainsFunc(job.GetSpec().GetRoles(), hasUpload) && render.JobHasEnded(job) && !stale {
+		results = resultNotes(ctx, cluster, job.Job)
+	}
 	both := struct {
 		Job    render.API   `json:"job"`
 		Worlds []render.API `json:"worlds"`
-	}{render.API{Message: job}, []render.API{}}
+		Notes  []string     `json:"notes,omitempty"`
+	}{render.API{Message: job}, []render.API{}, results}
 	for _, world := range worlds {
 		both.Worlds = append(both.Worlds, render.API{Message: world})
 	}
-	return p.Value(both, func(t *render.Buffer) { render.JobExplanation(t, answer, worlds) })
+	return p.Value(both, func(t *render.Buffer) {
+		render.JobExplanation(t, answer, worlds)
+		writeNotes(t, results)
+	})
 }
 
 // worldOfTrouble returns the world that the trouble of a job is about, if a role has it.

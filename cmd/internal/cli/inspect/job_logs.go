@@ -49,6 +49,8 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 		})
 		if absent, ok := errors.AsType[*lookup.Absent](err); ok && absent.Waits() {
 			return f.printAtItsTurn(c, cmd, cluster, absent)
+		} else if ok || lookup.IsNotFound(err) {
+			return f.printForgotten(c, cmd, cluster, err)
 		}
 		return err
 	}
@@ -136,10 +138,10 @@ type jobLogs struct {
 	fromStart  bool // The job is new and followed from its start. A sole rank then gets no tags.
 
 	job    *musterv1.JobView
-	listed bool         // the worlds have been listed before
-	seen   int          // the number of worlds listed so far
-	newest uint64       // the greatest generation listed so far
-	worlds []*worldLogs // the worlds that may have more output
+	listed bool            // the worlds have been listed before
+	seen   map[string]bool // the worlds whose output is printed, or will be
+	newest uint64          // the greatest generation listed so far
+	worlds []*worldLogs    // the worlds that may have more output
 	text   logsText
 }
 
@@ -147,13 +149,14 @@ type jobLogs struct {
 type worldLogs struct {
 	request      *musterv1.LogsRequest
 	printedNotes map[string]bool
+	hasPrinted   bool
 	done         bool
 }
 
 func (l *jobLogs) print() error {
 	l.cmd.SetOut(terminal.Guarded(l.cmd.OutOrStdout(), l.cmd.OutOrStdout())) // It drops dangerous control sequences.
 	defer func() { _ = l.c.Printer(l.cmd).Text(l.text.endLine) }()
-	defer l.warnOfForgotten()
+	l.seen = map[string]bool{}
 	if !l.follow {
 		return l.printOnce()
 	}
@@ -166,7 +169,7 @@ func (l *jobLogs) print() error {
 		case err != nil:
 			return err
 		case render.JobHasEnded(l.job) && len(l.worlds) == 0:
-			return nil
+			return l.printForgotten()
 		case more:
 			continue
 		}
@@ -177,22 +180,15 @@ func (l *jobLogs) print() error {
 	}
 }
 
-// warnOfForgotten warns of ended worlds that the cluster dropped before they could be listed.
-func (l *jobLogs) warnOfForgotten() {
-	missed := -l.seen
-	for _, role := range l.job.GetRoles() {
-		missed += int(role.GetCompleted() + role.GetFailed())
-	}
-	if l.listed && missed > 0 && l.cmd.Context().Err() == nil {
-		fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: the output of %d tasks or replicas is missing: see the settings ended-worlds and retention\n", missed)
-	}
-}
-
 // printOnce prints the output that there is now, world by world.
 func (l *jobLogs) printOnce() error {
 	if err := l.findWorlds(); err != nil {
 		return err
 	}
+	if err := l.printForgotten(); err != nil {
+		return err
+	}
+	seen := len(l.seen)
 	for _, w := range l.worlds {
 		for !w.done {
 			if _, err := l.printBatch([]*worldLogs{w}); err != nil {
@@ -200,13 +196,22 @@ func (l *jobLogs) printOnce() error {
 			}
 		}
 	}
+	if len(l.seen) < seen { // the cluster has dropped some meanwhile
+		return l.printForgotten()
+	}
 	return nil
 }
 
 // round prints one page of each world, so that a world that writes much delays no other.
 func (l *jobLogs) round() (more bool, err error) {
+	isFirst := !l.listed
 	if err := l.findWorlds(); err != nil {
 		return false, err
+	}
+	if isFirst && !l.fromStart {
+		if err := l.printForgotten(); err != nil {
+			return false, err
+		}
 	}
 	for batch := range slices.Chunk(l.worlds, followedAtOnce) {
 		hasMore, err := l.printBatch(batch)
@@ -254,13 +259,13 @@ func (l *jobLogs) findWorlds() error {
 	})
 	for i, w := range found {
 		l.newest = max(l.newest, w.GetGeneration())
+		l.seen[w.GetWorld()] = true
 		superseded := i+1 < len(found) && found[i+1].GetWorld() == w.GetWorld()
 		if l.listed || l.fromStart || !superseded {
 			l.add(w)
 		}
 	}
 	l.listed = true
-	l.seen += len(found)
 	return nil
 }
 
@@ -320,7 +325,12 @@ func (l *jobLogs) printBatch(batch []*worldLogs) (more bool, err error) {
 	reads.Wait()
 	for i, w := range batch {
 		if client.RefusalOf(errs[i]).GetField() == "generation" {
-			pages[i] = &musterv1.LogsResponse{Ended: true, Notes: []string{"its record was dropped before its output was read"}}
+			pages[i] = &musterv1.LogsResponse{Ended: true}
+			if !w.hasPrinted {
+				delete(l.seen, w.request.World) // printForgotten reads it
+			} else {
+				pages[i].Notes = []string{"its record was dropped while its output was read; run the command again for all of it"}
+			}
 		} else if errs[i] != nil {
 			return false, errs[i]
 		}
@@ -346,6 +356,7 @@ func (l *jobLogs) printPage(w *worldLogs, page *musterv1.LogsResponse) error {
 	if len(page.GetChunks()) == 0 {
 		return nil
 	}
+	w.hasPrinted = true
 	l.text.request = w.request
 	l.text.part = ""
 	if !lookup.HasOneWorld(l.job) {

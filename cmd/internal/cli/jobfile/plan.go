@@ -33,6 +33,8 @@ type Plan struct {
 	Request *musterv1.SubmitJobRequest
 	// Uploads has the directory to upload for each role, or "" if the role uploads nothing.
 	Uploads []string
+	// Pins has the script of each role, which the request lacks too.
+	Pins []specflags.Pin
 	// Flags has the values of the whole job.
 	Flags *specflags.Submit
 }
@@ -131,6 +133,7 @@ func (p *Plan) addRoles(roles []jobRole, dir string, typedMounts []string, log i
 		role.World.Private = p.Flags.IsPrivate()
 		p.Request.Spec.Roles = append(p.Request.Spec.Roles, role)
 		p.Uploads = append(p.Uploads, flags.Upload)
+		p.Pins = append(p.Pins, flags.Pinned)
 	}
 	return script, nil
 }

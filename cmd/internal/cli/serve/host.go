@@ -22,29 +22,30 @@ import (
 
 type hostFlags struct {
 	agentFlags
-	worlds        []string
-	slots         uint32
-	devices       string
-	cpus          parse.CPUs
-	memory        parse.Memory
-	check         string
-	checkEvery    time.Duration
-	stay          bool
-	stateDir      string
-	uploadDir     string
-	logBound      logBoundFlag
-	limits        confinementFlags
-	keep          time.Duration
-	keepIsGiven   bool
-	machine       string
-	login, user   string
-	labels        []string
-	takeOver      bool
-	noExec        bool
-	loginNode     bool
-	loginLifetime time.Duration
-	orphan        string
-	orphanTimeout time.Duration
+	worlds         []string
+	slots          uint32
+	devices        string
+	cpus           parse.CPUs
+	memory         parse.Memory
+	check          string
+	checkEvery     time.Duration
+	stay           bool
+	stateDir       string
+	uploadDir      string
+	separateOwners bool
+	logBound       logBoundFlag
+	limits         confinementFlags
+	keep           time.Duration
+	keepIsGiven    bool
+	machine        string
+	login, user    string
+	labels         []string
+	takeOver       bool
+	noExec         bool
+	loginNode      bool
+	loginLifetime  time.Duration
+	orphan         string
+	orphanTimeout  time.Duration
 }
 
 func NewHost(c *base.Globals) *cobra.Command { return (&hostFlags{}).command(c) }
@@ -107,6 +108,8 @@ immediately.`,
 	flagdef.Text(cmd, &f.user, "user", "",
 		"user that a root agent runs programs as, either a name or UID:GID,GID…; name the agent's own user to share that account "+
 			"(default: the agent's user, but only for the jobs of administrators and of the agent's own identity)")
+	flagdef.Bool(cmd, &f.separateOwners, "separate-owners", true,
+		"with --user, run the jobs of each owner who has no Unix user under a user ID that the cluster assigns")
 	flagdef.Uint32(cmd, &f.slots, "slots", 0,
 		"maximum number of concurrent ranks (default: one per GPU, not counting ranks with --gpus 0; one per CPU on a host without GPUs; "+
 			"unlimited with --world)")
@@ -131,7 +134,8 @@ immediately.`,
 	flagdef.Directory(cmd, &f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
 	f.logBound.register(cmd)
 	flagdef.Directory(cmd, &f.uploadDir, "upload-dir", "",
-		"directory on a local disk for uploaded files (default: STATE-DIR, or /var/lib for programs that run as other users)")
+		"directory on a local disk for uploaded files and the homes of --separate-owners "+
+			"(default: STATE-DIR, or /var/lib for programs that run as other users)")
 	f.images.register(cmd, "STATE-DIR")
 	f.images.registerMounts(cmd)
 	f.limits.register(cmd)

@@ -23,6 +23,7 @@ import (
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/uploads"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/sys/atomicfile"
 	musterv1 "muster/proto/muster/v1"
@@ -127,6 +128,9 @@ func (f *hostFlags) isolatePrograms(c *base.Globals, cfg *agent.Config) (err err
 		if err != nil {
 			return err
 		}
+	}
+	if f.separateOwners {
+		cfg.Homes = filepath.Join(cmp.Or(cfg.UploadDir, uploads.DefaultDir), "muster-homes")
 	}
 	if where := exposedSecret(c, cfg); where != "" && slices.ContainsFunc(cfg.Client.Servers(), isRemote) {
 		err := fmt.Errorf("programs could read the cluster's secret in %s; run the agent as root with a --user who cannot read it, "+

@@ -31,7 +31,7 @@ var settingUsage = map[string]string{
 	"request-table":     "number of request IDs that are kept to detect retries",
 	"retention":         "time for which ended worlds can still be viewed, and absent hosts without a cordon are remembered",
 	"ended-worlds":      "number of ended worlds that can still be viewed",
-	"history":           "time for which the history keeps a summary of each ended job, or 0 for no history",
+	"history":           "time for which the summary, the logs and the results of each ended job are kept, or 0 for no history",
 	"events":            "number of events that the cluster keeps",
 	"world-events":      "number of events that each world keeps",
 	"notify":            "webhook URL that receives all events by HTTP POST, or none",

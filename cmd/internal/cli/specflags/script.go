@@ -26,12 +26,8 @@ import (
 // ./train.py becomes "python3 ./train.py". A file that cannot be read here is no error, since it
 // may exist only on the hosts. The exception is --store-script, which needs its content.
 
-const (
-	// scriptReadTimeout is how long submit waits for the file of a program.
-	scriptReadTimeout = 3 * time.Second
-	// scriptHeadBytes is how much submit reads of a script that it only checks.
-	scriptHeadBytes = 64 << 10
-)
+// scriptReadTimeout is how long submit waits for the file of a program.
+const scriptReadTimeout = 3 * time.Second
 
 var (
 	// interpreters maps the ending of a script without a #! line to its program. The default is sh.
@@ -201,10 +197,7 @@ func (f *Submit) readFile(log io.Writer, path string) (head string, isExecutable
 	} else if !f.storeScript { // the path means a file in the image, not the local file
 		return "", false, false
 	}
-	limit := scriptHeadBytes
-	if f.storeScript {
-		limit = client.MaxScript + 1 // the last byte reveals a script that is too long
-	}
+	const limit = client.MaxScript + 1 // the last byte reveals a script that is too long
 	ctx, cancel := context.WithTimeout(context.Background(), scriptReadTimeout)
 	defer cancel()
 	// The first line of the output is 0 for an executable file. The start of the file follows.

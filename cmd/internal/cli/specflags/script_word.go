@@ -10,7 +10,7 @@ import (
 // as in "python3 -u train.py". Its zero value means that the command has none on this machine.
 type commandScript struct {
 	word string // the word of the command that names the script
-	text string // only its start, unless the script is to be stored
+	text string // up to one byte beyond client.MaxScript
 }
 
 // scriptAmongArguments reads the first argument that is named like a script. It returns the zero

@@ -31,6 +31,8 @@ type Submit struct {
 	Wait, DryRun bool
 	// Script is the content that Request has read for --store-script, or nil.
 	Script []byte
+	// Pinned is the script that Request has found without --store-script; the zero value if none.
+	Pinned Pin
 	// IsSetForJob reports whether the job of a role has a flag, such as --array; nil without a role.
 	IsSetForJob func(flag string) bool
 
@@ -98,8 +100,8 @@ func (f *Submit) Register(cmd *cobra.Command) {
 		"file on the host that receives stderr, which then does not go to --log-file; accepts the same patterns",
 		filesHelp.At(50), NotForShell.At(73))
 	flagdef.Bool(cmd, &f.storeScript, "store-script", false,
-		"store a copy of the script with the job, so that later edits have no effect and the hosts do not need the file; "+
-			"the copy runs from another directory, so the script's original directory is not in Python's sys.path",
+		"run a copy of the script from another directory, so that the hosts do not need the file; "+
+			"with --store-script=false, hosts run the file as it is when a rank starts (default: the script runs in its directory, as submitted)",
 		filesHelp.At(60), NotForShell.At(76))
 	flagdef.Uint32(cmd, &f.requeues, "requeue-at-limit", 0,
 		"maximum number of times to requeue the job when it reaches its time limit; each requeue resets the limit",
@@ -164,6 +166,8 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	if f.storeScript {
 		exec.Script = script.word
 		f.Script = []byte(script.text)
+	} else if !given("store-script") {
+		f.Pinned = f.scriptToPin(exec, script)
 	}
 	req.Spec.Environment, err = ExportedEnvironment(f.Export, exec, f.Script)
 	return req, err
@@ -248,8 +252,8 @@ func warnOfOutputFile(cmd *cobra.Command, spec *musterv1.WorldSpec, flag, patter
 			"since two hosts cannot append to one file; add %r for the rank, or keep the ranks together with --procs-per-host")
 	}
 	if !filepath.IsAbs(pattern) && spec.Exec.WorkingDirectory == "" {
-		parse.Warn(cmd.ErrOrStderr(), flag+" is inside the host's copy of --upload, and is deleted with that copy; "+
-			"use an absolute path to keep the file")
+		parse.Warn(cmd.ErrOrStderr(), flag+" is inside the host's copy of --upload, and not in your directory; "+
+			"use an absolute path to find the file here")
 	}
 }
 

@@ -65,6 +65,10 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	if err != nil {
 		return err
 	}
+	spec.Environment, err = withPinnedScripts(c, cmd, cluster, spec.Environment, Request{Job: p}.specs(), p.Pins)
+	if err != nil {
+		return err
+	}
 	answer, err := Request{Job: p}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
 		return err

@@ -29,8 +29,8 @@ your machine or login session are left out, as are Muster's own variables. The p
 your umask and soft resource limits, unless you specify '--export NONE'.
 
 To submit a script, pass its path without '--'. The script does not have to be executable, and all
-arguments after it are passed to it. Its '#SBATCH' lines are ignored; use 'muster sbatch' to run a
-Slurm script.
+arguments after it are passed to it. The job runs the script as it is now, even if you edit it later.
+Use 'muster sbatch' to run a Slurm script.
 
 If your directory is not available on the hosts, use --upload to send a snapshot of it. The program
 then starts in the uploaded copy.
@@ -101,6 +101,11 @@ func submitWorld(
 	if err != nil {
 		return err
 	}
+	specs := []*musterv1.WorldSpec{req.Spec}
+	req.Spec.Environment, err = withPinnedScripts(c, cmd, cluster, req.Spec.Environment, specs, []specflags.Pin{f.Pinned})
+	if err != nil {
+		return err
+	}
 	answer, err := Request{World: req, Flags: f}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
 		return err
@@ -135,6 +140,36 @@ func sendableEnvironment(
 	}
 	parse.Warn(cmd.ErrOrStderr(), "your environment is not passed to the job: "+fsm.OpenHasNoEnvironment)
 	return nil, nil
+}
+
+// withPinnedScripts pins the scripts of some specs, and returns their environment with the content.
+// It changes nothing if the cluster cannot keep a script.
+func withPinnedScripts(
+	c *base.Globals, cmd *cobra.Command, cluster *client.Cluster,
+	environment *musterv1.Environment, specs []*musterv1.WorldSpec, pins []specflags.Pin,
+) (*musterv1.Environment, error) {
+	const consequence = "an edit of the script changes the job until it has started: "
+	if !slices.ContainsFunc(pins, specflags.Pin.IsSet) {
+		return environment, nil
+	}
+	if isOpen, err := c.IsOpen(cmd.Context(), cluster); err != nil || isOpen {
+		return environment, err
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	if canPin, err := cluster.Understands(ctx, &musterv1.Exec{PinnedScript: &musterv1.PinnedScript{}}); !canPin {
+		return environment, err
+	}
+	if len(environment.GetScript()) > 0 {
+		parse.Warn(cmd.ErrOrStderr(), consequence+"another role has store-script; remove that key")
+		return environment, nil
+	}
+	pinned, err := specflags.PinScripts(environment, specs, pins)
+	if err != nil {
+		parse.Warn(cmd.ErrOrStderr(), consequence+err.Error())
+		return environment, nil
+	}
+	return pinned, nil
 }
 
 // createWorld uploads the directory, and creates the world. ctx does not apply to the upload.

@@ -187,10 +187,12 @@ export function mayRunAgain(w) {
 
 /** The nodes of a batch job only start together. @param {World} w */
 export const mayRestartSome = w => mayChange(w) && w.spec?.exec && !w.spec.exec.steps;
-/** The server replaces the program of a private job for those who may not read it. @param {World} w */
-export const isConcealed = w => Boolean(w.spec?.private) && w.spec?.exec?.program === "(private)";
-/** Stacks and curves need the same right as output. @param {World} w */
-export const mayReadOutput = w => Boolean(w.spec?.exec && me().mayReadOutput) && !isConcealed(w);
+/** The server replaces the program of a job for those who may not read it. @param {World} w */
+export const isConcealed = w => w.spec?.exec?.program === "(private)";
+/** Only a private job hides its curves. @param {World} w */
+export const mayReadCurves = w => Boolean(w.spec?.exec && me().mayReadOutput) && !(w.spec?.private && isConcealed(w));
+/** Stacks need the same right as output. @param {World} w */
+export const mayReadOutput = w => mayReadCurves(w) && !isConcealed(w);
 
 export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
 export const hasLeader = () => Boolean(status().data?.leader?.node);

@@ -13,7 +13,8 @@ import { turn } from "./queue.js";
 import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
 import {
-  about, hasLeader, isConcealed, mayChange, mayReadOutput, mayRestartSome, mayRunAgain, me, nameOf, query, readWorlds, troubledProcs, worldEvents,
+  about, hasLeader, isConcealed, mayChange, mayReadCurves, mayReadOutput, mayRestartSome, mayRunAgain, me, nameOf, query, readWorlds,
+  troubledProcs, worldEvents,
 } from "./source.js";
 import { groupedStacks } from "./stacks.js";
 import { ALL_JOBS, jobLink, option, rankLink, route, setOptions, worldLink } from "./state.js";
@@ -52,11 +53,14 @@ function evidence(w, cause, load = false) {
   ];
 }
 
-/** Whether a world may have output and curves for this user. @param {World} w */
-function hasOutput(w) {
+/** Whether a world may have curves for this user. @param {World} w */
+function hasCurves(w) {
   const awaitsFirstStart = statusOf(w) === "STATUS_PENDING" && !w.earlierCauses && !w.account;
-  return mayReadOutput(w) && !awaitsFirstStart;
+  return mayReadCurves(w) && !awaitsFirstStart;
 }
+
+/** @param {World} w */
+const hasOutput = w => hasCurves(w) && mayReadOutput(w);
 
 /** @param {World} w */
 const isWholeJob = w => w.replica?.job === nameOf(w.world);
@@ -103,7 +107,9 @@ function why(w, isLatest, m, explained) {
     isLive && notes?.map(note => h("p", { class: "remark" }, prose(capital(note)))),
     cause && w.trouble?.text && h("p", { class: "remark" }, capital(plain(w.trouble.text))),
     cause?.machine ? evidence(w, cause, true) : lastLines(cause?.exit) || (hasOutput(w) && mainOutput(w)),
-    isConcealed(w) && h("p", { class: "note" }, "This job is private, so its output, stacks and charts are hidden."),
+    isConcealed(w) && h("p", { class: "note" }, w.spec?.private
+      ? "This job is private, so its output, stacks and charts are hidden."
+      : "Only this job's owner and the administrators can see its output and stacks."),
     facts([
       ["Where", cause?.machine && [h("a", { href: causeLink(w, cause) }, capital(unit), " ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
       ["Slow", w.slow && [h("a", { href: rankLink(w.slow.rank ?? 0) }, capital(unit), " ", w.slow.rank ?? 0), " on ", machine(w, w.slow.machine)]],
@@ -262,9 +268,9 @@ export function WorldPage() {
           h("a", { class: "more", href: "#/events?q=" + encodeURIComponent(world) }, "More events")),
         specification(w)),
       h("div", { class: "stack" },
-        !showsRank && hasOutput(w) && curves(w),
+        !showsRank && hasCurves(w) && curves(w),
         roll(w, ranks),
-        showsRank && hasOutput(w) && rank < (w.wanted ?? 0) && curves(w, rank),
+        showsRank && hasCurves(w) && rank < (w.wanted ?? 0) && curves(w, rank),
         !showsRank && accountCard(w),
         runs.length > 1 && card("Runs with this name", h("ul", { class: "troubles" }, runs.slice(0, MAX_RUNS).map(other => h("li", null,
           h("a", { href: worldLink(world, other.generation), "aria-current": other === run },

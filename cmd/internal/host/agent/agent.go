@@ -96,6 +96,7 @@ func New(cfg Config) (*Agent, error) {
 			fallback: cfg.User,
 			ownOnly:  cfg.OwnUser,
 			guards:   cfg.GuardsAccount,
+			homes:    cfg.Homes,
 			latest:   machine.Accounts{LookUp: machine.LocalAccount},
 		},
 		contact: contactLog{log: cfg.Logger},
@@ -271,7 +272,7 @@ func (a *Agent) startLoops(ctx context.Context, m *client.Member) {
 	a.running.Go(func() { a.checkWhileIdle(ctx) })
 	a.running.Go(func() { a.gpus.Run(ctx, m) })
 	a.running.Go(func() { a.cleaner.Run(ctx, m) })
-	a.running.Go(func() { a.uploads.Clean(ctx) })
+	a.running.Go(func() { a.uploads.Clean(ctx, a.output.Fates(m)) })
 	a.running.Go(func() { a.followImages(ctx, m) })
 	a.running.Go(func() { a.scratch.Clean(ctx, a.output.Fates(m), a.runsWorld) })
 }

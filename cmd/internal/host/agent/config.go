@@ -38,6 +38,8 @@ type Config struct {
 	User *machine.User
 	// GuardsAccount keeps the agent's account from the orders with SpawnOrder.FromStranger.
 	GuardsAccount bool
+	// Homes is the parent of the homes of SpawnOrder.account_id; empty = those owners share User.
+	Homes string
 	// OwnUser ignores the Unix user of a world. It is for a person who runs a program of their own.
 	OwnUser bool
 	// Offer is what the host offers, and the worlds that it is reserved for. Processors and

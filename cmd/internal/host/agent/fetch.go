@@ -12,7 +12,7 @@ import (
 // ctx ends, even if a disk hangs.
 func (a *Agent) fetch(ctx context.Context, rank *client.Rank) error {
 	u, err := a.users.ofOrder(rank.Order)
-	if err != nil || a.isClosed() {
+	if err != nil || a.users.provideHome(u) != nil || a.isClosed() { // a container mounts the home
 		return nil // Spawn reports the unusable account, or skips the start
 	}
 	if err := a.fetchUpload(ctx, rank, u); err != nil { // first, since the container mounts the upload

@@ -19,8 +19,15 @@ import (
 // busyPause is how long no output goes to the servers after they have dropped some.
 const busyPause = 10 * time.Second
 
-// Query returns the collectives, stacks, time series or output of a run, whichever q asks for.
+// Query returns the collectives, stacks, time series or output of a run, or the files of a job,
+// whichever q asks for.
 func (a *Agent) Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.HostOutput, error) {
+	if q.GetKept().GetResults() {
+		return &musterv1.HostOutput{Kept: a.uploads.Results(q.Kept)}, nil
+	}
+	if q.GetKept() != nil {
+		return &musterv1.HostOutput{Kept: a.cleaner.Kept(ctx, q.Kept)}, nil
+	}
 	if q.GetParticipants() {
 		return a.participants(ctx, q.GetRun())
 	}

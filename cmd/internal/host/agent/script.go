@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/scratch"
 	"muster/transport/client"
 )
@@ -61,6 +62,27 @@ func (s *rankStart) copyScript() error {
 		command = append(interpreter, command...)
 	}
 	spec.Program, spec.Args = command[0], command[1:]
+	return nil
+}
+
+// pinScript passes the submitted content of a script to the keeper, which may read the user's file.
+func (s *rankStart) pinScript() error {
+	pinned := s.order.GetExec().GetPinnedScript()
+	if pinned == nil {
+		return nil
+	}
+	all, err := unpackScript(s.order.GetEnvironment().GetScript())
+	if err != nil {
+		return err
+	}
+	from, to := uint64(pinned.Offset), uint64(pinned.Offset)+uint64(pinned.Size)
+	if to > uint64(len(all)) {
+		return fmt.Errorf("the cluster lacks the content of %.80q: submit the job again", pinned.Word)
+	}
+	s.spec.Script = &keeper.Script{Word: pinned.Word, Content: all[from:to]}
+	if s.progress != "" {
+		s.spec.Script.SpareDir = filepath.Dir(s.progress)
+	}
 	return nil
 }
 

@@ -54,6 +54,7 @@ var startStages = []func(*rankStart) error{
 	(*rankStart).addHostDefaults,
 	(*rankStart).enterContainer,
 	(*rankStart).copyScript,
+	(*rankStart).pinScript,
 	(*rankStart).hookCollectives,
 	(*rankStart).offerBinary,
 
@@ -139,7 +140,7 @@ func (s *rankStart) chooseUser() (err error) {
 	if s.user != nil {
 		s.spec.User = &s.user.Credential
 	}
-	return err
+	return cmp.Or(err, s.agent.users.provideHome(s.user))
 }
 
 // syncOrder records on the disk that the order may have started, so that no reboot repeats the run.

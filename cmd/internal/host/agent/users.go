@@ -5,22 +5,26 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
+	"muster/cmd/internal/host/uploads"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
 // users chooses the account of a program: the Unix user of its world, else the agent's --user, else
-// the agent's own account.
+// the agent's own account. The ID that the cluster has assigned to an owner replaces that of
+// --user.
 type users struct {
 	state    *statedir.Dir
 	fallback *machine.User // Config.User
 	ownOnly  bool          // Config.OwnUser
 	guards   bool          // Config.GuardsAccount
+	homes    string        // the parent of the homes of assigned IDs; empty = all owners share fallback
 	accounts machine.Accounts
 	// latest caches the fallback user with its present groups. Unlike accounts, it allows system
 	// users.
@@ -70,19 +74,51 @@ func (all *users) ofOrder(order *musterv1.SpawnOrder) (*machine.User, error) {
 	case name == "" && order.GetUnprivileged() && all.runsAsRoot():
 		return nil, errors.New("its owner has no Unix user, and this agent would run it as root; start the agent with --user")
 	case name == "" && order.GetFromStranger() && all.guards:
-		return nil, noUserError{errors.New("the agent would run them under its own account; start it with --user")}
+		return nil, noUserError{errors.New("the agent would run the job under its own account; start it with --user")}
 	case all.fallsBackByName(order):
 		if u := all.latest.Known(all.fallback.Name); u != nil && u.Uid == all.fallback.Uid {
-			return u, nil
+			return all.forOwner(order, u), nil
 		}
-		return all.fallback, nil
+		return all.forOwner(order, all.fallback), nil
 	case name == "" || all.ownOnly:
-		return all.fallback, nil
+		return all.forOwner(order, all.fallback), nil
 	}
 	if u := all.accounts.Known(name); u != nil {
 		return usableUser(u, nil)
 	}
 	return usableUser(all.accounts.Refresh(context.Background(), name))
+}
+
+// forOwner returns the account of --user, which may be nil, with the ID of an order's owner if that
+// has one. The groups stay, so that files which an administrator has opened to them are shared.
+func (all *users) forOwner(order *musterv1.SpawnOrder, shared *machine.User) *machine.User {
+	id := order.GetAccountId()
+	if shared == nil || id == 0 || all.homes == "" {
+		return shared
+	}
+	name := fmt.Sprint("muster-", id)
+	credential := syscall.Credential{Uid: id, Gid: shared.Gid, Groups: shared.Groups}
+	return &machine.User{Name: name, Home: filepath.Join(all.homes, name), Credential: credential, IsAssigned: true}
+}
+
+// provideHome creates the home of an assigned ID, and does nothing for other accounts. u may be
+// nil.
+func (all *users) provideHome(u *machine.User) error {
+	if u == nil || !u.IsAssigned {
+		return nil
+	}
+	err := uploads.CheckDir(filepath.Dir(all.homes), all.state.Path())
+	if err == nil {
+		err = all.state.Machine().MakeHome(u)
+	}
+	if errors.Is(err, syscall.EINVAL) { // as in a user namespace with 65,536 IDs
+		return noUserError{fmt.Errorf("this machine cannot use the user ID %d; "+
+			"give the owner a --unix-user, or start the agent with --separate-owners=false", u.Uid)}
+	}
+	if err != nil {
+		return unwellError{fmt.Errorf("cannot create a home in %s: %w; mend that, or give another --upload-dir", all.homes, err)}
+	}
+	return nil
 }
 
 // sharesAccount reports whether the jobs of other people run under the account of an order. u is
@@ -93,7 +129,7 @@ func (all *users) sharesAccount(order *musterv1.SpawnOrder, u *machine.User) boo
 		return lacksOwnUser && order.GetUnprivileged() && !all.ownOnly
 	}
 	isFallback := all.fallback != nil && u.Uid == all.fallback.Uid
-	return lacksOwnUser || isFallback
+	return !u.IsAssigned && (lacksOwnUser || isFallback)
 }
 
 // usableUser checks that this agent can run programs as the user that a lookup has returned, and

@@ -223,7 +223,7 @@ func (c *Cleaner) measure(name string) *storedDir {
 		delete(c.dirs, name)
 		return nil
 	}
-	if old != nil && old.created == d.created {
+	if old != nil && old.origin == d.origin {
 		d.fate, d.askedAt = old.fate, old.askedAt
 	}
 	c.dirs[name] = d

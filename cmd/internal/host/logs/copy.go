@@ -13,7 +13,7 @@ import (
 )
 
 // Copy writes the last lines of a log to out, or all lines if last is negative. It includes the
-// rotated file. With follow, it keeps copying new output until ctx ends, even if the file is
+// rotated files. With follow, it keeps copying new output until ctx ends, even if the file is
 // emptied, is rotated, or does not exist yet.
 func Copy(ctx context.Context, out io.Writer, path string, last int, follow bool) error {
 	t := &tail{path: path, out: out}
@@ -62,8 +62,31 @@ func (t *tail) open(last int) error {
 			return err
 		}
 		last -= found
+	} else if err := t.copyFirst(); err != nil {
+		return err
 	}
 	return t.copyRotated(last)
+}
+
+// copyFirst writes the beginning of a log that has been rotated more than once.
+func (t *tail) copyFirst() error {
+	first, err := openPart(keeper.FirstLog(t.path))
+	if err != nil {
+		return nil // most logs have no such file
+	}
+	defer runLog{first}.close()
+	if _, err := io.Copy(t.out, io.NewSectionReader(first.file, 0, first.to-first.from)); err != nil {
+		return err
+	}
+	older, err := openPart(keeper.RotatedLog(t.path))
+	if err != nil {
+		return nil // copyRotated reports that
+	}
+	defer runLog{older}.close()
+	if skipped := older.from - first.to; skipped > 0 {
+		_, err = fmt.Fprintf(t.out, "\n%sskipped %d bytes that are no longer kept]\n", keeper.NotePrefix, skipped)
+	}
+	return err
 }
 
 // copyRotated writes the last lines of the file that was full before this one.

@@ -38,6 +38,7 @@ type logFile interface {
 
 // logPart is a contiguous piece of a runLog.
 type logPart struct {
+	path        string  // of the log's present file; empty for a part in memory
 	file, times logFile // the output, and its marks
 	from, to    int64   // offsets in the run's output
 	marks       int     // the number of marks, at least 1
@@ -103,6 +104,7 @@ func openRunLog(path string) (runLog, error) {
 			runLog{older}.close()
 		}
 	}
+	l[0].path = path
 	if atPath, err := os.Stat(path); err != nil || !isSameFile(atPath, present.file.(*os.File)) {
 		l.close()
 		return nil, errRotating
@@ -114,6 +116,23 @@ func openRunLog(path string) (runLog, error) {
 		l = append(l, note)
 	}
 	return l, nil
+}
+
+// beginning returns the first file of a log that has been rotated more than once, if it has an
+// offset that l lacks. Otherwise it returns nil. The caller closes the result.
+func (l runLog) beginning(offset int64) runLog {
+	if offset >= l[0].from || l[0].path == "" {
+		return nil
+	}
+	first, err := openPart(keeper.FirstLog(l[0].path))
+	if err != nil {
+		return nil
+	}
+	if offset >= first.to || first.to > l[0].from {
+		runLog{first}.close()
+		return nil
+	}
+	return runLog{first}
 }
 
 // openRegular refuses links and FIFOs, which a program may have put in the place of its log.
@@ -269,6 +288,12 @@ func (l runLog) excerpt(q *musterv1.OutputQuery) (*musterv1.Excerpt, error) {
 		}
 		at, _ := kept.Seek(0, io.SeekCurrent)
 		return l.read(l[0].from+at, l.size())
+	}
+	if first := l.beginning(q.GetOffset()); first != nil {
+		defer first.close()
+		e, err := first.read(q.GetOffset(), first.size())
+		e.Size = l.size()
+		return e, err
 	}
 	return l.read(q.GetOffset(), l.size())
 }

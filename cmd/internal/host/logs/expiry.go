@@ -6,7 +6,6 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"time"
 
 	musterv1 "muster/proto/muster/v1"
@@ -18,6 +17,7 @@ import (
 //
 //	fate     consequence
 //	KEPT     its logs stay; the host asks again when LogFates.last_dropped has changed
+//	PAST     its logs go when its job leaves the history
 //	DROPPED  its logs go once their retention has passed
 //	GONE     its logs go at once
 //
@@ -100,7 +100,7 @@ func (c *Cleaner) hasFates() bool {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
 	for _, d := range c.dirs {
-		if d.created != 0 {
+		if d.origin.Created != 0 {
 			return true
 		}
 	}
@@ -117,10 +117,8 @@ func (c *Cleaner) undecided(cluster *musterv1.LogFates) map[string]*musterv1.Log
 			d.fate = nil
 		}
 		isOutdated := d.fate.GetKind() == musterv1.LogFates_KIND_KEPT && d.askedAt != cluster.GetLastDropped()
-		if d.created != 0 && (d.fate == nil || isOutdated) {
-			parts := generationName().FindStringSubmatch(filepath.Base(name)) // [1] generation, [2] cluster id
-			generation, _ := strconv.ParseUint(parts[1], 10, 64)
-			queries[name] = &musterv1.LogFatesQuery_World{Generation: generation, Created: d.created, ClusterId: parts[2]}
+		if d.origin.Created != 0 && (d.fate == nil || isOutdated) {
+			queries[name] = d.origin.WorldOf(name)
 		}
 	}
 	c.epoch = cluster.GetEpoch()
@@ -132,7 +130,7 @@ func (c *Cleaner) decide(names []string, worlds []*musterv1.LogFatesQuery_World,
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
 	for i, name := range names {
-		if d := c.dirs[name]; d != nil && d.created == worlds[i].GetCreated() {
+		if d := c.dirs[name]; d != nil && d.origin.Created == worlds[i].GetCreated() {
 			d.fate, d.askedAt = answer.GetFates()[i], answer.GetLastDropped()
 		}
 	}
@@ -144,13 +142,25 @@ func (c *Cleaner) expired(cluster *musterv1.LogFates) map[string]uint64 {
 	defer c.indexing.Unlock()
 	expired := map[string]uint64{}
 	for name, d := range c.dirs {
-		kind := d.fate.GetKind()
-		isPastRetention := kind == musterv1.LogFates_KIND_DROPPED && d.fate.GetEndedByNs() < cluster.GetExpiredBeforeNs()
-		if kind == musterv1.LogFates_KIND_GONE || isPastRetention {
-			expired[name] = d.created
+		if HasExpired(d.fate, cluster) {
+			expired[name] = d.origin.Created
 		}
 	}
 	return expired
+}
+
+// HasExpired reports whether the files of a world can be deleted. cluster is the latest answer to
+// any query. fate may be nil.
+func HasExpired(fate *musterv1.LogFates_Fate, cluster *musterv1.LogFates) bool {
+	switch fate.GetKind() {
+	case musterv1.LogFates_KIND_GONE:
+		return true
+	case musterv1.LogFates_KIND_DROPPED:
+		return fate.EndedByNs < cluster.GetExpiredBeforeNs()
+	case musterv1.LogFates_KIND_PAST: // a leader of v1.6.0 sends no limit
+		return cluster.GetPastBeforeNs() != 0 && fate.EndedByNs < cluster.PastBeforeNs
+	}
+	return false
 }
 
 // deleteWorld deletes the directory of a generation. Logs in use are left for the next round.
@@ -158,7 +168,7 @@ func (c *Cleaner) deleteWorld(name string, created uint64) {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
 	d := c.measure(name)
-	if d == nil || d.created != created {
+	if d == nil || d.origin.Created != created {
 		return
 	}
 	inUse := false
@@ -169,7 +179,7 @@ func (c *Cleaner) deleteWorld(name string, created uint64) {
 	c.measure(name)
 	c.deleteIfEmpty(name)
 	d = c.dirs[name]
-	hasRunsLeft := d != nil && d.created == created && len(d.runs) > 0
+	hasRunsLeft := d != nil && d.origin.Created == created && len(d.runs) > 0
 	if hasRunsLeft && !inUse {
 		c.log.Warn("the logs of a world that is gone cannot be deleted: delete them by hand",
 			"directory", filepath.Join(c.logs.Dir, name))

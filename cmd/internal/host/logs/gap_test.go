@@ -90,5 +90,5 @@ func TestLogs_DirectoryIsMadeAgain(t *testing.T) {
 	run.sent.Store(1)
 	k.End(rank)
 	require.EqualValues(t, 2, serialOf(run.path))
-	require.EqualValues(t, 5, readCreated(filepath.Join(filepath.Dir(run.path), createdFile)))
+	require.EqualValues(t, 5, readCreated(filepath.Join(filepath.Dir(run.path), createdFile)).Created)
 }

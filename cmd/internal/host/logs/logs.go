@@ -44,16 +44,13 @@ const (
 	latestFile = "latest"
 	// endedFile is in the directory of a generation that has ended here.
 	endedFile = "ended"
-	// createdFile is in the directory of a generation, and has its SpawnOrder.created. Without it, the
-	// cluster cannot prove what became of the world.
-	createdFile = "created"
 	// runsSuffix replaces ".log" in the name of a file whose size is the highest serial of a deleted
 	// run. The file is sparse, so a full disk accepts it.
 	runsSuffix = ".runs"
 )
 
-// These bound the reads of createdFile and latestFile.
-const maxCreatedBytes, maxLatestBytes = 32, 64
+// maxLatestBytes bounds a read of latestFile.
+const maxLatestBytes = 64
 
 // createOnce opens a new file. O_NONBLOCK spares package os four system calls.
 const createOnce = os.O_WRONLY | os.O_CREATE | os.O_EXCL | syscall.O_NONBLOCK
@@ -66,7 +63,7 @@ func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	dir := filepath.Dir(path)
 	isFirstRun := os.Mkdir(world, 0o750) == nil && os.Mkdir(dir, 0o750) == nil
 	if isFirstRun { // there are no earlier logs
-		writeCreated(dir, order.GetCreated())
+		writeCreated(dir, OriginOf(order))
 		return path, nil, nil
 	}
 	if err := l.checkName(order.GetProc().GetWorld()); err != nil {
@@ -79,7 +76,7 @@ func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	}
 	if err == nil {
 		_ = os.Remove(filepath.Join(dir, endedFile))
-		noteCreated(dir, order.GetCreated())
+		noteCreated(dir, OriginOf(order))
 		err = setAside(path)
 	}
 	if err != nil {
@@ -110,37 +107,6 @@ func (l Store) checkName(world string) error {
 	return nil
 }
 
-// noteCreated writes the createdFile of a directory. If two worlds with the same name and
-// generation share the directory, it empties the file, so that neither world's expiry deletes the
-// other's logs. Errors are ignored, since the size bound still applies to the logs.
-func noteCreated(dir string, created uint64) {
-	path := filepath.Join(dir, createdFile)
-	known, _ := lastBytesOf(path, maxCreatedBytes)
-	switch {
-	case created == 0 || string(known) == fmt.Sprintln(created):
-	case len(known) > 0:
-		_ = os.Truncate(path, 0)
-	default:
-		writeCreated(dir, created)
-	}
-}
-
-// writeCreated stores created in a new createdFile. It leaves an existing file alone.
-func writeCreated(dir string, created uint64) {
-	if created == 0 {
-		return
-	}
-	path := filepath.Join(dir, createdFile)
-	f, err := os.OpenFile(path, createOnce, 0o640)
-	if err != nil {
-		return
-	}
-	_, err = fmt.Fprintln(f, created)
-	if err := errors.Join(err, f.Close()); err != nil {
-		_ = os.Remove(path) // the next call tries again
-	}
-}
-
 // Started implements Output.
 func (Store) Started(uint32) {}
 
@@ -160,8 +126,10 @@ func setAside(path string) error {
 	}
 	earlier := earlierLog(path, serialOf(path))
 	_ = os.Rename(seriesOf(path), seriesOf(earlier)) // a short run has none
-	if err := renameWithTimes(keeper.RotatedLog(path), keeper.RotatedLog(earlier)); err != nil {
-		return err
+	for _, part := range []func(string) string{keeper.FirstLog, keeper.RotatedLog} {
+		if err := renameWithTimes(part(path), part(earlier)); err != nil {
+			return err
+		}
 	}
 	return renameWithTimes(path, earlier)
 }

@@ -253,7 +253,7 @@ func TestSerialOf_CountsEachRunDespiteDeletions(t *testing.T) {
 		if serial%7 == 0 {
 			require.NoError(t, os.Remove(earlierLog(path, serial-3)))
 		}
-		(&tracked{path: path, run: &musterv1.OutputRun{Serial: serial}}).restoreNotes(0)
+		(&tracked{path: path, run: &musterv1.OutputRun{Serial: serial}}).restoreNotes(Origin{})
 		if serial > 20 {
 			require.NoError(t, noteDeleted(path, serial-20))
 			require.NoError(t, os.RemoveAll(earlierLog(path, serial-20)))

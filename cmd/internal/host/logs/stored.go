@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -24,7 +23,7 @@ var (
 	generationName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`) })
 	// runFileName captures the rank and the serial, as in 3.log, 3.2.log or 3.2.log.1.times.
 	runFileName = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times|\.series)?$`)
+		return regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.[01])?(?:\.times|\.series)?$`)
 	})
 	noteFileName = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
@@ -60,9 +59,9 @@ func (r storedRun) name() string {
 
 // storedDir is the directory of a generation. Its name is WORLD/GENERATION.CLUSTER.
 type storedDir struct {
-	runs    []storedRun
-	notes   usage  // of the directory itself, and the files that belong to no run
-	created uint64 // from createdFile; 0 if unknown
+	runs   []storedRun
+	notes  usage // of the directory itself, and the files that belong to no run
+	origin Origin
 
 	fate    *musterv1.LogFates_Fate // nil until the leader was asked
 	askedAt uint64                  // LogFates.last_dropped of that answer
@@ -70,7 +69,7 @@ type storedDir struct {
 
 // mayRunAgain reports whether the cluster keeps the world, or has yet to be asked about it.
 func (d *storedDir) mayRunAgain() bool {
-	return d.created != 0 && (d.fate == nil || d.fate.GetKind() == musterv1.LogFates_KIND_KEPT)
+	return d.origin.Created != 0 && (d.fate == nil || d.fate.GetKind() == musterv1.LogFates_KIND_KEPT)
 }
 
 func (d *storedDir) used() (sum usage) {
@@ -168,7 +167,7 @@ func (l Store) measure(name string) *storedDir {
 			d.notes = d.notes.plus(usageOf(info))
 		}
 		if info.Name() == createdFile {
-			d.created = readCreated(filepath.Join(l.Dir, name, createdFile))
+			d.origin = readCreated(filepath.Join(l.Dir, name, createdFile))
 		}
 	}
 	d.runs = runsOf(files)
@@ -198,16 +197,6 @@ func runsOf(files []fs.FileInfo) (runs []storedRun) {
 		}
 	}
 	return runs
-}
-
-// readCreated returns the number in a createdFile; 0 if it has no complete one.
-func readCreated(path string) uint64 {
-	text, _ := lastBytesOf(path, maxCreatedBytes)
-	digits, complete := strings.CutSuffix(string(text), "\n")
-	if created, err := strconv.ParseUint(digits, 10, 64); err == nil && complete {
-		return created
-	}
-	return 0
 }
 
 // unlinkRun deletes the files of a run, unless one has changed since it was measured, is locked by
@@ -253,8 +242,10 @@ func (l Store) unlinkRun(name string, r storedRun, open map[fileID]bool) (releas
 // openUnused opens the files of a run, and fails at the first one that is in use. The caller must
 // close the files, also after an error.
 func openUnused(dir *os.Root, r storedRun, open map[fileID]bool) (files []*os.File, names []string, err error) {
-	older := keeper.RotatedLog(r.name())
-	for _, name := range []string{older, keeper.TimesOf(older), r.name(), keeper.TimesOf(r.name()), seriesOf(r.name())} {
+	first, older := keeper.FirstLog(r.name()), keeper.RotatedLog(r.name())
+	for _, name := range []string{
+		first, keeper.TimesOf(first), older, keeper.TimesOf(older), r.name(), keeper.TimesOf(r.name()), seriesOf(r.name()),
+	} {
 		info, err := dir.Lstat(name)
 		if err != nil || !info.Mode().IsRegular() {
 			continue

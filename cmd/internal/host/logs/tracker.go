@@ -163,7 +163,7 @@ func (k *Tracker) End(rank *client.Rank) {
 	}
 	defer t.ended.Store(true)
 	if t.recent == nil {
-		t.restoreNotes(rank.Order.GetCreated())
+		t.restoreNotes(OriginOf(rank.Order))
 		k.storeSeries(t)
 		k.touch(t.path)
 	}
@@ -181,8 +181,8 @@ func (k *Tracker) End(rank *client.Rank) {
 }
 
 // restoreNotes rewrites the createdFile and the record of used serials, in case they were deleted.
-func (t *tracked) restoreNotes(created uint64) {
-	noteCreated(filepath.Dir(t.path), created)
+func (t *tracked) restoreNotes(origin Origin) {
+	noteCreated(filepath.Dir(t.path), origin)
 	if t.run.Serial > 1 && serialOf(t.path) < t.run.Serial {
 		_ = noteDeleted(t.path, t.run.Serial-1)
 	}

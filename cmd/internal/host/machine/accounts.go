@@ -48,6 +48,9 @@ const (
 type User struct {
 	Name, Home string
 	syscall.Credential
+	// IsAssigned means that the cluster has chosen the ID for one owner. No database of users has
+	// it.
+	IsAssigned bool `json:",omitempty"`
 	// GroupNames is set only by AccountOfID.
 	GroupNames []string `json:"-"`
 }

@@ -88,6 +88,22 @@ func (*localMachine) WritePrivate(path string, data []byte, user *syscall.Creden
 	return errors.Join(os.Lchown(path, int(user.Uid), int(user.Gid)), os.Chmod(dir, 0o711))
 }
 
+func (m *localMachine) MakeHome(u *User) error {
+	parent := filepath.Dir(u.Home)
+	if err := os.Mkdir(parent, 0o711); err == nil {
+		_ = os.Chmod(parent, 0o711) // overrides the umask
+	} else if !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if !m.IsOwnDir(parent) {
+		return errors.New("it is a link or belongs to another user")
+	}
+	if err := os.Mkdir(u.Home, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return os.Lchown(u.Home, int(u.Uid), int(u.Gid)) // also for an old home, whose creation a crash may have cut short
+}
+
 func (*localMachine) Binary(user *syscall.Credential) (string, bool) {
 	path, err := os.Executable()
 	return path, err == nil && mayRun(user, path)

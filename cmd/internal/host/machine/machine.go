@@ -88,6 +88,10 @@ type OwnFiles interface {
 	// Unpack creates dir, and extracts an archive into dir/name. The extracted tree belongs to u, or
 	// to the agent if u is nil, and no other user can enter it. Nothing is synced.
 	Unpack(dir, name string, content io.Reader, a *musterv1.Archive, u *User) error
+	// HasChanges reports whether a file in a user's tree has changed at or after a time of its file
+	// system. RemoveUnchanged deletes all other files, and the directories that are empty then.
+	HasChanges(dir string, sinceNs int64) bool
+	RemoveUnchanged(dir string, sinceNs int64)
 	// Sync makes all earlier writes to the file system of a directory durable.
 	Sync(dir string) error
 }
@@ -113,6 +117,9 @@ type RunFiles interface {
 	// WritePrivate creates a file that only a user can read and run, and its directory. An equal file
 	// stays, since a parked process does not wake if its script was replaced.
 	WritePrivate(path string, data []byte, user *syscall.Credential) error
+
+	// MakeHome creates the home of an assigned ID and its parent, unless the home exists.
+	MakeHome(u *User) error
 
 	// Binary returns the path of the agent's binary, and whether a user can run it there.
 	Binary(user *syscall.Credential) (path string, mayRun bool)

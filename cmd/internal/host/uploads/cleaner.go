@@ -16,9 +16,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A copy stays while a run uses it, and after that for as long as the host has the logs of its
-// world. An archive stays within cacheTime and cacheBytes. On a disk that is nearly full, archives
-// and unused copies go earlier: see makeRoom.
+// A copy stays whole while a run uses it, and after that while its world may run again and the host
+// has its logs. Then only its results stay (results.go). An archive stays within cacheTime and
+// cacheBytes. On a disk that is nearly full, archives and uploaded files go earlier: see makeRoom.
 
 const (
 	// sweepInterval is how often the agent syncs new copies, and deletes old copies and archives.
@@ -40,18 +40,19 @@ var (
 )
 
 // Clean sweeps until ctx ends.
-func (s *Store) Clean(ctx context.Context) {
+func (s *Store) Clean(ctx context.Context, ask logs.AskFates) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(sweepInterval):
+			s.learnFates(ctx, ask)
 			s.sweep()
 		}
 	}
 }
 
-// sweep deletes the copies whose logs have gone, bounds the cache, and syncs new copies.
+// sweep deletes and prunes copies, bounds the cache, and syncs new copies.
 func (s *Store) sweep() {
 	for _, dir := range s.uploadDirs() {
 		unsynced := s.sweepCopies(dir)
@@ -61,17 +62,22 @@ func (s *Store) sweep() {
 	}
 }
 
-// sweepCopies deletes the unused copies that are incomplete or whose logs have gone. It returns the
+// sweepCopies deletes or prunes the unused copies that are no longer needed. It returns the
 // remaining copies of this boot that still need a sync.
 func (s *Store) sweepCopies(dir string) (unsynced []storedCopy) {
 	for _, c := range s.copiesIn(dir) {
-		if !c.complete || c.logsChanged.IsZero() {
-			deleted := s.deleteUnused(c)
-			if deleted {
-				continue
-			}
+		fate := s.fates[c.dir]
+		hasLogs := !c.logsChanged.IsZero()
+		// The cluster cannot be asked about a copy of v1.6.0, or under `muster run`.
+		goesWithLogs := c.Origin.Created == 0 || s.cfg.State.Path() == ""
+		changed := false
+		switch {
+		case !c.complete || logs.HasExpired(fate, s.cluster) || (goesWithLogs && !hasLogs):
+			changed = s.deleteUnused(c)
+		case !hasLogs || fate.GetKind() == musterv1.LogFates_KIND_PAST:
+			changed = s.prune(c)
 		}
-		if c.complete && !c.Synced && c.Boot == s.machine.Boot() {
+		if !changed && c.complete && !c.Synced && c.Boot == s.machine.Boot() {
 			unsynced = append(unsynced, c)
 		}
 	}
@@ -139,8 +145,8 @@ func (s *Store) withCopy(c storedCopy, do func()) {
 	}
 }
 
-// deleteUnused deletes a copy unless a run needs it.
-func (s *Store) deleteUnused(c storedCopy) (deleted bool) {
+// withUnused is withCopy, unless a run needs the copy.
+func (s *Store) withUnused(c storedCopy, do func()) {
 	s.withCopy(c, func() {
 		if s.isUsed(c.generation) {
 			return
@@ -148,6 +154,13 @@ func (s *Store) deleteUnused(c storedCopy) (deleted bool) {
 		if store, ok := s.cfg.Output.(logs.Store); ok && c.complete && !store.Changed(c.Logs).Equal(c.logsChanged) {
 			return // a whole run has passed since the listing
 		}
+		do()
+	})
+}
+
+// deleteUnused deletes a copy unless a run needs it.
+func (s *Store) deleteUnused(c storedCopy) (deleted bool) {
+	s.withUnused(c, func() {
 		err := s.deleteCopy(c.dir)
 		deleted = err == nil
 		if !deleted {
@@ -199,8 +212,8 @@ func (s *Store) freeBytes(dir string) (free, reserve uint64) {
 	return math.MaxUint64, 0 // unknown space counts as unlimited
 }
 
-// makeRoom deletes archives, and then the oldest unused copies, until the given bytes and the
-// reserve are free. Copies stay for logs.NewestGrace, so that their owners can collect results.
+// makeRoom deletes archives, and then prunes the oldest unused copies, until the given bytes and
+// the reserve are free. A copy stays whole for logs.NewestGrace, since its world may be restarting.
 func (s *Store) makeRoom(dir string, bytes uint64) {
 	isShort := func() bool {
 		free, reserve := s.freeBytes(dir)
@@ -219,9 +232,10 @@ func (s *Store) makeRoom(dir string, bytes uint64) {
 		if !isOld || !isShort() {
 			continue
 		}
-		deleted := s.deleteUnused(c)
-		if deleted && c.complete {
-			s.cfg.Logger.Warn("deleted the copy of an upload before its logs, since the disk is nearly full", "directory", c.dir)
+		if !c.complete {
+			s.deleteUnused(c)
+		} else if s.prune(c) {
+			s.cfg.Logger.Warn("deleted the uploaded files of a job early, since the disk is nearly full", "directory", c.dir)
 		}
 	}
 }

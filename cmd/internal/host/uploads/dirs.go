@@ -17,9 +17,9 @@ import (
 	"muster/cmd/internal/host/machine"
 )
 
-// defaultUploadDir is the Config.Dir for the copies of other users, who cannot enter the
+// DefaultDir is the Config.Dir for the copies of other users, who cannot enter the
 // state directory.
-const defaultUploadDir = "/var/lib"
+const DefaultDir = "/var/lib"
 
 // uploadDir returns the directory with the copies of a user. A nil u means the agent's user, whose
 // directory also has the cache of archives.
@@ -38,7 +38,7 @@ func (s *Store) uploadDir(u *machine.User) (string, error) {
 	if !isDamaged {
 		name += string(suffix)
 	}
-	return filepath.Join(cmp.Or(s.cfg.Dir, defaultUploadDir), name), nil
+	return filepath.Join(cmp.Or(s.cfg.Dir, DefaultDir), name), nil
 }
 
 // suffixFile in the state directory has the end of the name of the directory below Config.Dir.

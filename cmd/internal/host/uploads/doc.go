@@ -8,8 +8,9 @@
 //	WORLD.GENERATION.ID/copy.json    a copyNote; a copy without one is incomplete
 //
 // Later attempts find the copy as the earlier ones have left it. Only the agent can enter the
-// directory of a copy until the copy is complete. Afterwards the agent touches nothing below
-// files/, except to delete the whole tree. So a program cannot mislead the agent with a link.
+// directory of a copy until the copy is complete. Afterwards the agent only compares times and
+// deletes below files/, and follows no link. So a program cannot mislead the agent with one.
 //
-// dirs.go chooses the directories, fetch.go fills the cache, and cleaner.go deletes.
+// dirs.go chooses the directories, fetch.go fills the cache, cleaner.go deletes, and results.go
+// spares what programs have written.
 package uploads

@@ -43,14 +43,21 @@ type copyNote struct {
 	// invalidates the copy, since a start does not wait for the disk.
 	Boot   string
 	Synced bool
+	// Origin has the zero value in the notes of v1.6.0.
+	Origin logs.Origin `json:",omitzero"`
+	// Unpacked is the time of the file system when the copy was complete, in Unix nanoseconds.
+	// Files that have changed since are results. 0 if it is unknown.
+	Unpacked int64 `json:",omitempty"`
+	// Pruned means that only the results are left, so no program can start in the copy.
+	Pruned bool `json:",omitempty"`
 }
 
 // Config is what a Store needs of its agent.
 type Config struct {
 	State *statedir.Dir
-	// Dir is the parent of the upload directory; empty = State, or defaultUploadDir for other users.
+	// Dir is the parent of the upload directory; empty = State, or DefaultDir for other users.
 	Dir string
-	// Output has the logs. A copy is kept for as long as the logs of its world exist.
+	// Output has the logs. The uploaded files are kept at most as long as the logs of their world.
 	Output logs.Output
 	Client *client.Client
 	// CutOff reports whether the host waits for the cluster. A download then has no deadline.
@@ -68,6 +75,10 @@ type Store struct {
 	mu    sync.Mutex
 	inUse map[uint64]uint64 // the generations of the runs with an upload, by spawn order
 	short shortage
+
+	// Only Clean uses these.
+	fates   map[string]*musterv1.LogFates_Fate // by the directory of the copy
+	cluster *musterv1.LogFates                 // the latest answer
 }
 
 // New returns a store. The caller runs Clean to delete old copies and archives.
@@ -136,7 +147,11 @@ func (s *Store) FilesOf(order *musterv1.SpawnOrder, u *machine.User) string {
 
 // WorkingDirectory returns where the program of an order starts; empty means the agent's directory.
 func (s *Store) WorkingDirectory(order *musterv1.SpawnOrder, u *machine.User) string {
-	return cmp.Or(order.GetExec().GetWorkingDirectory(), s.FilesOf(order, u))
+	dir := cmp.Or(order.GetExec().GetWorkingDirectory(), s.FilesOf(order, u))
+	if dir == "" && u != nil && u.IsAssigned { // the agent's directory belongs to the shared account
+		return u.Home
+	}
+	return dir
 }
 
 // WithVariable sets uploadVariable in env to the path of the copy, or removes the variable if the
@@ -171,6 +186,11 @@ func (s *Store) Provide(ctx context.Context, order *musterv1.SpawnOrder, u *mach
 	defer unlock()
 	if s.isUsable(dir) {
 		return nil
+	}
+	if note, _ := s.readNote(dir); note.Pruned {
+		if err := s.setResultsAside(dir); err != nil {
+			return s.blameFor(err, filepath.Dir(dir), order.GetUpload())
+		}
 	}
 	if err := s.createUploadDir(filepath.Dir(dir), u); err != nil {
 		return err
@@ -224,7 +244,8 @@ func (s *Store) makeCopy(ctx context.Context, dir string, order *musterv1.SpawnO
 		err = s.machine.Unpack(dir, filesDir, content, upload, u)
 	}
 	if err == nil {
-		err = s.writeNote(dir, copyNote{Logs: logs.DirOf(order), Boot: s.machine.Boot()}, machine.Unsynced)
+		note := copyNote{Logs: logs.DirOf(order), Boot: s.machine.Boot(), Origin: logs.OriginOf(order), Unpacked: s.nextTick(dir)}
+		err = s.writeNote(dir, note, machine.Unsynced)
 	}
 	if errors.Is(err, archive.ErrInvalid) || machine.IsFull(err) {
 		s.deleteArchive(path)
@@ -236,7 +257,7 @@ func (s *Store) makeCopy(ctx context.Context, dir string, order *musterv1.SpawnO
 func (s *Store) isUsable(dir string) bool {
 	note, complete := s.readNote(dir)
 	names, _ := s.machine.ReadDir(dir) // the user may have mounted something on filesDir
-	return complete && slices.Contains(names, filesDir) && (note.Synced || note.Boot == s.machine.Boot())
+	return complete && !note.Pruned && slices.Contains(names, filesDir) && (note.Synced || note.Boot == s.machine.Boot())
 }
 
 func (s *Store) readNote(dir string) (note copyNote, found bool) {

@@ -1,6 +1,7 @@
 package userpath
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -52,7 +53,7 @@ func As(user *syscall.Credential, trace *Trace, f func(FS)) error {
 }
 
 // In returns a view that resolves paths and links inside the root of a container. The view must not
-// be used for Append.
+// be used to write.
 func (u FS) In(root string) FS {
 	u.root = root
 	return u
@@ -125,6 +126,53 @@ func (u FS) Append(path string) (*os.File, error) {
 	}
 	_ = unix.SetNonblock(fd, false) // avoids Go's poller; newFile would also clear O_APPEND
 	return os.NewFile(uintptr(fd), path), nil
+}
+
+// Create writes a new file that only the user can read and run.
+func (u FS) Create(path string, content []byte) error {
+	defer u.trace.Enter(path)()
+	fd, err := retry(func() (int, error) {
+		return unix.Open(path, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o700)
+	})
+	if err != nil {
+		return err
+	}
+	file := newFile(fd, path)
+	_, err = file.Write(content)
+	if err = cmp.Or(err, file.Close()); err != nil {
+		_ = unix.Unlink(path)
+	}
+	return errors.Unwrap(err)
+}
+
+// Unlink deletes a file.
+func (u FS) Unlink(path string) error {
+	defer u.trace.Enter(path)()
+	return unix.Unlink(path)
+}
+
+// Mirror creates a read-only directory that has links to the entries of another, but a file with
+// other content in place of one of them. The parent of the new directory must belong to the user.
+func (u FS) Mirror(mirror, of, name string, content []byte) error {
+	defer u.trace.Enter(of)()
+	of, err := filepath.Abs(u.Resolve(of))
+	if err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(of)
+	if err == nil {
+		err = os.Mkdir(mirror, 0o700)
+	}
+	for _, entry := range entries {
+		if err == nil && entry.Name() != name {
+			err = os.Symlink(filepath.Join(of, entry.Name()), filepath.Join(mirror, entry.Name()))
+		}
+	}
+	if err != nil {
+		return errors.Unwrap(err)
+	}
+	// A file that the program wrote here would vanish with the run.
+	return cmp.Or(u.Create(filepath.Join(mirror, name), content), unix.Chmod(mirror, 0o500))
 }
 
 // newFile wraps fd in a File. It clears O_NONBLOCK, so that Go's poller does not watch the file. A

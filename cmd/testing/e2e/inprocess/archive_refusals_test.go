@@ -155,7 +155,7 @@ func reachUpload(s *scene) func() {
 	find, download, copied := &musterv1.FindArchiveRequest{Hash: f.Hash}, &musterv1.DownloadArchiveRequest{World: "code"}, program("copy")
 	f.name(copied)
 	return func() {
-		for _, as := range []client.Config{owner, runner, s.ann} {
+		for _, as := range []client.Config{owner, runner} {
 			stream, err := musterv1grpc.NewArchiveServiceClient(s.ConnAs(as, s.target)).DownloadArchive(Soon(s.t), download)
 			require.NoError(s.t, err)
 			piece, err := stream.Recv()
@@ -163,6 +163,7 @@ func reachUpload(s *scene) func() {
 			require.Equal(s.t, f.content, piece.Data)
 		}
 		s.refuses(mate, notAllowed, download)
+		s.refuses(s.ann, notAllowed, download) // an operator of the team
 		s.refuses(other, notFound, download)
 		s.refuses(idle, notFound, download)
 		for _, as := range []client.Config{reader, host.Pass(0)} {

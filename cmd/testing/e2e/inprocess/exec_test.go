@@ -93,7 +93,7 @@ func TestExec_RefusesAtOnce(t *testing.T) {
 	})
 }
 
-func TestExec_OnlyForOwnersAndOperators(t *testing.T) {
+func TestExec_OnlyForOwnersAndAdministrators(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		const user = musterv1.Grant_ROLE_USER
 		a := joinExecHost(t, c, "a")
@@ -112,7 +112,7 @@ func TestExec_OnlyForOwnersAndOperators(t *testing.T) {
 			plain, private musterv1.Reason
 		}{
 			"the owner":               {ann, 0, 0},
-			"an operator of the team": {boss, 0, notAllowed},
+			"an operator of the team": {boss, notAllowed, notAllowed},
 			"root":                    {c.Client(), 0, notAllowed},
 			"a user of the team":      {as("bob", user, "red"), notAllowed, notAllowed},
 			"a reader":                {as("rita", Reader, ""), notAllowed, notAllowed},
@@ -128,13 +128,13 @@ func TestExec_OnlyForOwnersAndOperators(t *testing.T) {
 				require.Equal(t, want, client.RefusalOf(err).GetReason(), "%s in %s: %v", name, world, err)
 			}
 		}
-		require.EqualValues(t, 4, a.started.Load())
+		require.EqualValues(t, 3, a.started.Load())
 
-		e := startExec(t, boss, execOf("plain", 0, "sleep"))
+		e := startExec(t, as("adam", Operator, ""), execOf("plain", 0, "sleep"))
 		a.awaitRunning(c, 1)
-		require.NoError(t, call(t, c.Conn(c.Leader()), &musterv1.RevokeRequest{Name: "boss"}))
+		require.NoError(t, call(t, c.Conn(c.Leader()), &musterv1.RevokeRequest{Name: "adam"}))
 		_, err := readExec(t, e)
-		require.ErrorContains(t, err, "boss was revoked")
+		require.ErrorContains(t, err, "adam was revoked")
 		a.awaitRunning(c, 0)
 	})
 }

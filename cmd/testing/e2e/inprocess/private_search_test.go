@@ -50,8 +50,8 @@ func methodsOfAPI() map[string]protoreflect.MethodDescriptor {
 	return all
 }
 
-// fsm.Conceal knows four views, and sees no streams. A message with a program or its words must not
-// reach a caller in another way.
+// Reader.Conceal knows four views, and sees no stream but Watch. A message with a program or its
+// words must not reach a caller in another way.
 func TestPrivate_OnlyConcealedViewsHaveWords(t *testing.T) {
 	var names, found []string
 	for name, method := range methodsOfAPI() {

@@ -40,6 +40,8 @@ type privateScene struct {
 	posts     sync.Map // the keys are the bodies of webhooks
 	targets   []map[string]any
 	from      uint64 // where watches begin
+	// isPersonal gives ann's jobs an environment instead of making them private.
+	isPersonal bool
 }
 
 func withPrivateScene(t *testing.T, test func(*testing.T, *privateScene)) {
@@ -104,6 +106,13 @@ func (s *privateScene) usage() *musterv1.HostUsage {
 }
 
 func (s *privateScene) spec(world string) *musterv1.WorldSpec {
+	if s.isPersonal {
+		return &musterv1.WorldSpec{
+			World: world, Shape: &musterv1.Shape{Dims: []uint32{1}}, Upload: &musterv1.Upload{Hash: s.upload.Hash},
+			Environment: &musterv1.Environment{Variables: []byte("B=" + planted + "\x00")},
+			Exec:        &musterv1.Exec{Program: planted, Args: []string{planted}, Variables: []*musterv1.Label{{Key: "A", Value: planted}}},
+		}
+	}
 	return &musterv1.WorldSpec{
 		World: world, Private: true, Shape: &musterv1.Shape{Dims: []uint32{1}}, LogFile: planted + "%x%a", Notify: "https://" + planted + "/",
 		ErrorFile: planted + "%x%a.err", Upload: &musterv1.Upload{Hash: s.upload.Hash}, Exec: &musterv1.Exec{
@@ -117,10 +126,20 @@ func privateLabels() []*musterv1.Label {
 	return []*musterv1.Label{{Key: slurm.LabelAccount, Value: planted}, {Key: slurm.LabelComment, Value: planted}}
 }
 
+// labels returns those that the team may not read.
+func (s *privateScene) labels() []*musterv1.Label {
+	if s.isPersonal {
+		return nil
+	}
+	return privateLabels()
+}
+
 func (s *privateScene) job(name string, roles ...string) *musterv1.SubmitJobRequest {
 	spec := &musterv1.JobSpec{Job: name}
 	for _, role := range roles {
-		spec.Roles = append(spec.Roles, &musterv1.RoleSpec{Name: role, World: s.spec(""), Labels: privateLabels()})
+		spec.Roles = append(spec.Roles, &musterv1.RoleSpec{Name: role, World: s.spec(""), Labels: s.labels()})
+		last := spec.Roles[len(spec.Roles)-1].World
+		spec.Environment, last.Environment = last.Environment, nil
 	}
 	return &musterv1.SubmitJobRequest{Spec: spec}
 }
@@ -137,7 +156,7 @@ func (s *privateScene) rank(world string) (r *client.Rank) {
 
 // start returns the rank of a new world, which has written the word.
 func (s *privateScene) start(spec *musterv1.WorldSpec) *client.Rank {
-	s.must(s.ann.Cluster().UpsertWorld(Soon(s.t), &musterv1.UpsertWorldRequest{Spec: spec, Labels: privateLabels()}))
+	s.must(s.ann.Cluster().UpsertWorld(Soon(s.t), &musterv1.UpsertWorldRequest{Spec: spec, Labels: s.labels()}))
 	s.c.AwaitStatus(spec.World, Live)
 	s.write(s.t, s.rank(spec.World), planted+"\n")
 	return s.rank(spec.World)
@@ -171,7 +190,7 @@ func (s *privateScene) search(when, ownerFinds string) {
 	_, metrics := get(s.t, s.c, s.c.Leader(), "/metrics")
 	require.Contains(s.t, metrics, `world="public"`)
 	require.NotContains(s.t, metrics, planted, when)
-	require.NotContains(s.t, s.webhooks(), planted, when)
+	require.Equal(s.t, s.isPersonal, strings.Contains(s.webhooks(), planted), "%s, the administrators' receiver", when)
 }
 
 func (s *privateScene) find(as client.Config, methods []string, targets []map[string]any) []string {
@@ -211,7 +230,7 @@ func (s *privateScene) plant() {
 	array, after := s.job("sweep", "main"), s.job("after", "main")
 	array.Spec.Array, after.Spec.After = &musterv1.Array{Ranges: []*musterv1.Array_Range{{}}}, []*musterv1.Dependency{{Name: "sweep"}}
 	after.Spec.Roles[0].World = program("").Spec // a public job quotes why its dependency has failed
-	after.Spec.Roles[0].Labels = nil
+	after.Spec.Roles[0].Labels, after.Spec.Environment = nil, nil
 	for _, q := range []*musterv1.SubmitJobRequest{array, after, s.job("rl", "a", "b")} {
 		s.must(ann.SubmitJob(Soon(t), q))
 	}
@@ -263,6 +282,40 @@ func TestPrivate_OnlyTheOwnerFindsAPlantedWord(t *testing.T) {
 
 		token := s.c.Identity("ann", musterv1.Grant_ROLE_USER, "red") // any operator of the team can get one
 		require.Empty(t, s.find(token, readingMethods, append(past, s.targets...)), "a new token with the owner's name")
+	})
+}
+
+func TestPersonal_OnlyTheOwnerFindsAPlantedWord(t *testing.T) {
+	withPrivateScene(t, func(t *testing.T, s *privateScene) {
+		const ownerFinds = "View WorldSupervision Logs Dump Watch History Explain ListJobs FindJob DownloadArchive Jobs"
+		s.isPersonal = true
+		admin := s.c.Client().Cluster()
+		s.plant()
+		s.search("at first", ownerFinds)
+
+		s.Member.SetUnwell(nil)
+		s.must(admin.DeleteWorld(Soon(t), &musterv1.DeleteWorldRequest{World: "member"}))
+		for _, name := range []string{"crashed", "member"} {
+			s.must(s.c.ClientAs(s.outsiders["operator"], "olga").Cluster().UpsertWorld(Soon(t), program(name)))
+		}
+		s.c.ReplaceLeader()
+		s.search("with reused names under another leader", ownerFinds)
+
+		changes := []map[string]any{
+			{"world": "runs", "name": "runs", "worlds": "actor", "signal": uint32(10), "all": true, "start": execOf("runs", 0, "env"),
+				"spec": program("runs").Spec, "job": "rl", "again": &musterv1.ChangeJobRequest_Again{}},
+			{"spec": &musterv1.WorldSpec{World: "actor"}, "labels_only": true, "labels": (&musterv1.Label{Key: "k"}).ProtoReflect()},
+		}
+		for who, as := range s.outsiders {
+			require.Empty(t, s.find(as, otherMethods, changes), who)
+		}
+		s.must(admin.SetTeam(Soon(t), &musterv1.SetTeamRequest{Team: "red", Limits: &musterv1.TeamLimits{ShareOutput: true}}))
+		require.NotEmpty(t, s.find(s.outsiders["colleague"], []string{"Logs"}, s.targets))
+		require.Empty(t, s.find(s.outsiders["viewer"], readingMethods, s.targets), "a reader without a team")
+
+		token := s.c.Identity("ann", musterv1.Grant_ROLE_USER, "red") // any operator of the team can get one
+		s.must(admin.SetTeam(Soon(t), &musterv1.SetTeamRequest{Team: "red", Remove: true}))
+		require.Empty(t, s.find(token, readingMethods, s.targets), "a new token with the owner's name")
 	})
 }
 

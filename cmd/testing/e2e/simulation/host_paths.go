@@ -112,3 +112,12 @@ func (r deadReader) Follow(*syscall.Credential, string, int64) (userpath.Written
 	<-r.open.Done()
 	return userpath.Written{}, r.open.Err()
 }
+
+// MakeHome implements machine.RunFiles. Simulated programs use no home.
+func (m *agentMachine) MakeHome(*hostmachine.User) error { return nil }
+
+// HasChanges implements machine.OwnFiles. Simulated programs write no files into their upload.
+func (m *agentMachine) HasChanges(string, int64) bool { return false }
+
+// RemoveUnchanged implements machine.OwnFiles. It is not called for a tree without changes.
+func (m *agentMachine) RemoveUnchanged(string, int64) {}

@@ -21,6 +21,9 @@ const checkInterval = 250 * time.Millisecond
 // RotatedLog is where a log goes when it is full.
 func RotatedLog(path string) string { return path + ".1" }
 
+// FirstLog is where the beginning of a log goes when a later part takes its place at RotatedLog.
+func FirstLog(path string) string { return path + ".0" }
+
 // OpenLog opens a log that rotates at limit bytes, and has no marks. Writes never fail; Close
 // returns their first error. Safe for concurrent use.
 func OpenLog(path string, limit int64) (io.WriteCloser, error) {
@@ -49,6 +52,8 @@ type rotatingFile struct {
 	midLine bool // the last byte was no newline
 	gap     *gap // nil while the disk accepts writes
 	flagged bool // the file has GapMode
+
+	rotations int
 
 	checked   time.Time
 	unchecked int64       // bytes that were written since then
@@ -164,6 +169,10 @@ func (f *rotatingFile) keepFirstError(err error) {
 }
 
 func (f *rotatingFile) rotate() {
+	if f.rotations++; f.rotations == 2 { // the beginning has the settings and the first errors of a program
+		_ = os.Rename(RotatedLog(f.path), FirstLog(f.path)) // somebody may have deleted it
+		_ = os.Rename(TimesOf(RotatedLog(f.path)), TimesOf(FirstLog(f.path)))
+	}
 	if err := os.Rename(f.path, RotatedLog(f.path)); err != nil {
 		f.keepFirstError(err)
 		return
