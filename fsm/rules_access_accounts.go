@@ -10,8 +10,8 @@ import (
 // has no Unix user, and is no administrator, gets a user ID from the cluster. It is the same on all
 // hosts, so files on a shared file system keep their owner.
 //
-// The ID follows from the owner's name unless another identity has it. A counter would give one
-// person's files to another after the restore of an older backup.
+// The ID follows from the owner's team and name unless another identity has it. A counter would
+// give one person's files to another after the restore of an older backup.
 //
 // The script is testdata/people_accounts.txt.
 
@@ -34,7 +34,7 @@ func (s *State) giveAccount(rec *musterv1.WorldRecord) {
 	}
 	rec.AccountId = identity.AccountId
 	if rec.AccountId == 0 {
-		rec.AccountId = s.freeAccountID(identity.Name)
+		rec.AccountId = s.freeAccountID(r.Team + "/" + identity.Name)
 		s.updateAccess(identity, func(next *musterv1.AccessRecord) { next.AccountId = rec.AccountId })
 	}
 }

@@ -201,7 +201,7 @@ func (s *State) KeptFilesOf(
 		q.World = name
 	}
 	for _, h := range sorted(s.pool.byName) {
-		if h.serves(job.Team) && s.hostRecord(h).isAlive() {
+		if h.serves(job.Team) {
 			hosts = append(hosts, &musterv1.OutputRun{Machine: h.name, Owner: h.rec.Owner})
 		}
 	}

@@ -35,7 +35,8 @@ func (s *Service) listKept(ctx context.Context, files KeptFiles) (kept []*muster
 		answer, err := s.query(ctx, &musterv1.OutputQuery{Run: host, Kept: files.Query})
 		mu.Lock()
 		defer mu.Unlock()
-		if errors.Is(err, errSilent) { // an agent of v1.6.0 returns another error, and has no such files
+		// An agent of v1.6.0 returns another error, and has no such files.
+		if errors.Is(err, errSilent) || errors.Is(err, errGone) {
 			silent = append(silent, host.Machine)
 		}
 		for _, one := range answer.GetKept() {

@@ -119,7 +119,7 @@ func neverTravels(name string, isDir bool) bool {
 // credentialFile matches the names of the files in which other programs keep passwords and keys.
 // Servers and backups store archives without encryption.
 var credentialFile = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(\.env(\..+)?|\.envrc|\.netrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|ecdsa|ed25519))$`)
+	return regexp.MustCompile(`^(\.env(\..+)?|\.envrc|\.netrc|\.npmrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|dsa|ecdsa|ed25519))$`)
 })
 
 // withholds reports whether a file stays behind because its name suggests credentials. A pattern of

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime/debug"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,7 +20,9 @@ func TestRelease_IsTheFirstOfTheTable(t *testing.T) {
 	row := regexp.MustCompile(`(?m)^\| (v\d\S+) \|.*\| (\d+) \|$`).FindStringSubmatch(string(page))
 	require.NotNil(t, row)
 	require.Equal(t, []string{release, fmt.Sprint(fsm.MachineVersion)}, row[1:])
-	require.Contains(t, string(page), "\n## "+release+"\n")
+	changelog, err := os.ReadFile("../../../deploy/CHANGELOG.md")
+	require.NoError(t, err)
+	require.Contains(t, string(changelog), "\n## "+strings.TrimSuffix(release, "-dev")+"\n")
 }
 
 func TestRelease_NamesTheArchivesAndTheWheel(t *testing.T) {

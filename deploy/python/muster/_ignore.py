@@ -13,7 +13,7 @@ from ._errors import ConfigError, UploadError
 MUSTER_IGNORE = ".musterignore"
 _MAX_BYTES = 1 << 20
 # Other programs keep passwords and keys in these. Servers and backups store archives without encryption.
-_CREDENTIAL_FILE = re.compile(r"\.env(\..+)?|\.envrc|\.netrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|ecdsa|ed25519)")
+_CREDENTIAL_FILE = re.compile(r"\.env(\..+)?|\.envrc|\.netrc|\.npmrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|dsa|ecdsa|ed25519)")
 # pathspec also matches the content of a matching directory, so "!src/" would bring back src/a.log.
 # Git does not. Patterns and paths therefore get a last element that no real path has.
 _END = "/\0"

@@ -27,6 +27,17 @@ var interpreterName = regexp.MustCompile(`^(python[\d.]*|pypy3?|uv|Rscript|julia
 
 func isInterpreter(word string) bool { return interpreterName.MatchString(filepath.Base(word)) }
 
+// wrappers are the programs that run the command which follows their options.
+var wrappers = []string{"env", "nice", "nohup", "numactl", "stdbuf", "taskset", "time", "timeout"}
+
+// wrapperOption matches an option, an assignment or a number.
+var wrapperOption = regexp.MustCompile(`^[-\d]|=`)
+
+// isWrapped reports whether the words between a wrapper and a script name no other program.
+func isWrapped(words []string) bool {
+	return !slices.ContainsFunc(words, func(word string) bool { return !wrapperOption.MatchString(word) })
+}
+
 // scriptToPin returns the script that a program must run as it is now; the zero value if it has
 // none. found is a result of takeCommand.
 func (f *Submit) scriptToPin(exec *musterv1.Exec, found commandScript) Pin {
@@ -37,6 +48,7 @@ func (f *Submit) scriptToPin(exec *musterv1.Exec, found commandScript) Pin {
 	at := slices.Index(command, found.word)
 	// Any other program, such as pytest or cp, may give the name of the file a meaning.
 	isRun := at == 0 || (at > 0 && slices.ContainsFunc(command[:at], isInterpreter) && !slices.Contains(command[:at], "pytest"))
+	isRun = isRun || (at > 0 && slices.Contains(wrappers, filepath.Base(exec.Program)) && isWrapped(command[1:at]))
 	isInUpload := exec.WorkingDirectory == "" && !filepath.IsAbs(found.word)
 	outside, _ := f.world.program.image.hostPath(found.word, exec.WorkingDirectory)
 	// mpirun starts the script on other hosts, which may lack a copy.

@@ -29,7 +29,7 @@ your machine or login session are left out, as are Muster's own variables. The p
 your umask and soft resource limits, unless you specify '--export NONE'.
 
 To submit a script, pass its path without '--'. The script does not have to be executable, and all
-arguments after it are passed to it. The job runs the script as it is now, even if you edit it later.
+arguments after it are passed to it. Ranks start the script as it is now, even if you edit it later.
 Use 'muster sbatch' to run a Slurm script.
 
 If your directory is not available on the hosts, use --upload to send a snapshot of it. The program

@@ -151,28 +151,45 @@ func (u FS) Unlink(path string) error {
 	return unix.Unlink(path)
 }
 
-// Mirror creates a read-only directory that has links to the entries of another, but a file with
-// other content in place of one of them. The parent of the new directory must belong to the user.
-func (u FS) Mirror(mirror, of, name string, content []byte) error {
-	defer u.trace.Enter(of)()
-	of, err := filepath.Abs(u.Resolve(of))
+// mirroredDirs is the number of directories above a file whose entries Mirror links. Scripts find
+// the top of their project by "..", but the directories above it may be huge.
+const mirroredDirs = 3
+
+// Mirror writes other content for a file below a new root, at the file's own path, and returns the
+// path of that copy. The nearest directories above it have links to the entries of their originals.
+// All are read-only, since a file that a program wrote there would vanish with the run. The parent
+// of root must belong to the user.
+func (u FS) Mirror(root, file string, content []byte) (string, error) {
+	defer u.trace.Enter(file)()
+	file, err := filepath.Abs(file)
 	if err != nil {
-		return err
+		return "", err
 	}
-	entries, err := os.ReadDir(of)
-	if err == nil {
-		err = os.Mkdir(mirror, 0o700)
+	copied := filepath.Join(root, file)
+	if err := os.MkdirAll(filepath.Dir(copied), 0o700); err != nil {
+		return "", errors.Unwrap(err)
 	}
+	err = u.Create(copied, content)
+	for level, dir := 0, file; err == nil && dir != "/"; level++ {
+		dir = filepath.Dir(dir)
+		if level < mirroredDirs {
+			err = linkEntries(filepath.Join(root, dir), dir)
+		}
+		err = cmp.Or(err, unix.Chmod(filepath.Join(root, dir), 0o500))
+	}
+	return copied, err
+}
+
+// linkEntries gives mirror a link to each entry of dir that it lacks.
+func linkEntries(mirror, dir string) error {
+	entries, _ := os.ReadDir(dir) // a user may pass through a directory without the right to list it
 	for _, entry := range entries {
-		if err == nil && entry.Name() != name {
-			err = os.Symlink(filepath.Join(of, entry.Name()), filepath.Join(mirror, entry.Name()))
+		err := unix.Symlink(filepath.Join(dir, entry.Name()), filepath.Join(mirror, entry.Name()))
+		if err != nil && err != unix.EEXIST {
+			return err
 		}
 	}
-	if err != nil {
-		return errors.Unwrap(err)
-	}
-	// A file that the program wrote here would vanish with the run.
-	return cmp.Or(u.Create(filepath.Join(mirror, name), content), unix.Chmod(mirror, 0o500))
+	return nil
 }
 
 // newFile wraps fd in a File. It clears O_NONBLOCK, so that Go's poller does not watch the file. A

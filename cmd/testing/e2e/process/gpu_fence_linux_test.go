@@ -74,6 +74,13 @@ func TestFence_APlaceOpensOnlyItsGPUs(t *testing.T) {
 	require.Equal(t, "[1] 1 2.", inside("pair/1"))
 	c.must("submit", "--gpus", "0", "--", "true")
 	c.Eventually("the refusal", func() bool { return strings.Contains(c.must("hosts"), "device unknown has no known node") })
+
+	c.must("world", "stop", "first", "--wait")
+	c.must("world", "stop", "pair", "--wait")
+	agent.Stop()
+	agent.start(slices.Concat(host, []string{"--fence-gpus=false"}))
+	c.joined(agent)
+	require.Contains(t, job("1"), "] 0 1 2.", "the upgrade step")
 }
 
 func TestFence_IsRefusedWhereItCannotWork(t *testing.T) {

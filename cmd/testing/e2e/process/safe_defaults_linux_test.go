@@ -234,6 +234,13 @@ func TestDefaults_OfFailuresAndMemory(t *testing.T) {
 		u.sh("test -e finished")
 	})
 
+	t.Run("so do those of muster run", func(t *testing.T) {
+		u := p.user(t)
+		u.write("job.sh", "#!/bin/sh\n[ $RANK = 0 ] || exit 3; until grep -q 'code 3' log; do sleep 0.05; done; sleep 2; touch finished")
+		u.fails("", "env -u MUSTER_SERVERS muster run -n 2 --on-failure keep -- ./job.sh 2>log")
+		u.sh("test -e finished")
+	})
+
 	t.Run("the kernel prefers ranks without reserved memory", func(t *testing.T) {
 		u := p.user(t)
 		score := func(flags string) (n int) {
@@ -276,7 +283,10 @@ func TestDefaults_OfPeople(t *testing.T) {
 		admin, ann := p.user(t), p.person(t, "ann", "vision")
 		admin.must("cordon", batchHostPrefix+"1")
 		ann.sh("muster submit --name one -- touch one; muster submit --name many --array 0-1 -- touch many")
+		admin.sh("muster state save before")
 		require.Contains(t, admin.sh("muster access revoke ann 2>&1"), "held 2 jobs")
+		admin.shows("its owner was revoked", "explain", "one")
+		admin.sh("muster state restore before --yes --force; muster release --restored")
 		admin.sh("muster uncordon " + batchHostPrefix + "1; muster submit --wait -- true")
 		admin.shows("its owner was revoked", "explain", "one")
 		ann.sh("test ! -e one -a ! -e many")

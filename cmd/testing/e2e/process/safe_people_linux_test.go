@@ -105,7 +105,8 @@ func TestDefaults_EachOwnerHasAnAccount(t *testing.T) {
 	lab.awaitRefusal("eve", otto+"muster submit --wait --hosts a -- cat /proc/$(cat pid)/environ", "Permission denied")
 
 	// The account cannot write beside the script, which has changed since.
-	lab.mustAs("eve", vera+`mkdir -m 755 own; echo beside >own/data; echo 'echo first $(cat $(dirname $0)/data)' >own/job.sh
+	lab.mustAs("eve", vera+`mkdir -m 755 own; echo beside >own/data; echo above >top
+		echo 'cd $(dirname $0)/..; echo first $(cat own/data top) $(mkdir lost 2>/dev/null || echo read-only)' >own/job.sh
 		muster submit --hold --name pinned --hosts a own/job.sh; echo 'echo second' >own/job.sh; muster release pinned; muster wait pinned`)
-	require.Equal(t, "first beside", lab.mustAs("eve", vera+"muster logs pinned/0"))
+	require.Equal(t, "first beside above read-only", lab.mustAs("eve", vera+"muster logs pinned/0"))
 }

@@ -33,11 +33,12 @@ func TestDefaults_AScriptRunsAsSubmitted(t *testing.T) {
 
 	for name, submit := range map[string]string{
 		"path": "bin/job.sh", "shell": "-- sh bin/job.sh", "array": "--array 0 bin/job.sh", "bare": "--export NONE bin/job.sh",
-		"link": "-- ./link",
+		"link": "-- links/job.sh", "wrapped": "-- env A=1 bin/job.sh",
 	} {
 		t.Run(name, func(t *testing.T) {
 			u := p.user(t)
-			u.sh("mkdir bin; echo beside >bin/data; cp bin/data .; ln -s bin/job.sh link")
+			u.sh("mkdir bin links; ln -s ../bin/job.sh links/job.sh; echo other | tee bin/data >links/data")
+			u.sh("echo beside >" + map[bool]string{false: "bin", true: "links"}[name == "link"] + "/data")
 			u.write("bin/job.sh", fmt.Sprintf(version, "first")+"; exit 1")
 			u.sh("muster submit --hold --name " + name + " " + submit)
 			u.write("bin/job.sh", fmt.Sprintf(version, "second"))
@@ -68,7 +69,7 @@ func TestDefaults_AScriptRunsAsSubmitted(t *testing.T) {
 	t.Run("an unchanged file keeps its name", func(t *testing.T) {
 		u := p.user(t)
 		u.write("job.sh", "#!/bin/sh\nbasename $0")
-		require.Equal(t, "job.sh", u.sh("touch -d yesterday job.sh; muster submit --wait job.sh"))
+		require.Equal(t, "job.sh", u.sh("muster submit --wait job.sh"))
 	})
 
 	t.Run("from Python", func(t *testing.T) {
@@ -126,6 +127,11 @@ func TestDefaults_OutputStaysWithTheHistory(t *testing.T) {
 	admin.must("cluster", "transfer-leader")
 	requireOutput()
 	require.Equal(t, "run 1\nrun 2", ann.sh("muster logs twice/0"))
+
+	other := p.addHost(t, "b")
+	p.joined(other.Program)
+	other.Stop()
+	require.Contains(t, ann.sh("muster logs sweep 2>&1 >/dev/null"), "such as b, so files may be missing")
 
 	admin.must("cluster", "set", "history=1s")
 	p.Eventually("the logs leave with the history", func() bool { return len(logsOf("sweep-*"))+len(logsOf("long")) == 0 })
