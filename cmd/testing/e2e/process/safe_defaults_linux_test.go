@@ -286,7 +286,7 @@ func TestDefaults_OfPeople(t *testing.T) {
 		admin.sh("muster state save before")
 		require.Contains(t, admin.sh("muster access revoke ann 2>&1"), "held 2 jobs")
 		admin.shows("its owner was revoked", "explain", "one")
-		admin.sh("muster state restore before --yes --force; muster release --restored")
+		admin.sh("muster state restore before --yes; muster release --restored")
 		admin.sh("muster uncordon " + batchHostPrefix + "1; muster submit --wait -- true")
 		admin.shows("its owner was revoked", "explain", "one")
 		ann.sh("test ! -e one -a ! -e many")
