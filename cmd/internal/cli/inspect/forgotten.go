@@ -96,7 +96,7 @@ func (l *jobLogs) printForgotten() error {
 				continue
 			}
 			printed[chunk.World] = true
-			// Omits 8 fields: the request only labels the lines.
+			// Omits Generation, Attempt, LastLines, Cursor, AroundFailure, AtUnixMs, Forgotten, Results.
 			w := &worldLogs{request: &musterv1.LogsRequest{World: chunk.World, Rank: req.Rank}}
 			if err := l.printPage(w, &musterv1.LogsResponse{Chunks: []*musterv1.LogsResponse_Chunk{chunk}}); err != nil {
 				return err
