@@ -193,7 +193,7 @@ func (s *State) KeptFilesOf(
 ) (q *musterv1.KeptFilesQuery, hosts []*musterv1.OutputRun, job *musterv1.WorldRecord) {
 	generation = s.jobOfFiles(r, name, generation)
 	job = s.ownershipOf(generation)
-	if job == nil {
+	if job == nil || s.wasDeletedPart(name) {
 		return nil, nil, nil
 	}
 	q = &musterv1.KeptFilesQuery{ClusterId: s.core.ClusterId, Job: generation, Owner: job.Owner}
@@ -206,6 +206,17 @@ func (s *State) KeptFilesOf(
 		}
 	}
 	return q, hosts, job
+}
+
+// wasDeletedPart reports whether the last world of a name was a task or replica that a caller has
+// deleted. Its hosts have its files until their next sweep.
+func (s *State) wasDeletedPart(name string) bool {
+	for _, e := range slices.Backward(s.events.cluster) {
+		if e.Kind == musterv1.Event_KIND_WORLD_DROPPED && e.World == name {
+			return e.Drop.GetPartDeleted() && s.latestRecord(name) == nil
+		}
+	}
+	return false
 }
 
 // jobOfFiles returns the generation of the job that has a name, or whose task or replica has it; 0

@@ -122,18 +122,23 @@ func (s *shellSearch) hasTrap(shell int) bool {
 	return namesSignal(strings.ReplaceAll(commandLine(shell), "\x00", "\n")+string(script), s.signal)
 }
 
-// namesSignal reports whether a script has the name of a signal, or its number in a trap.
+// namesSignal reports whether a script may have a trap for a signal. A trap may span lines or take
+// its signal from a variable, so the name counts anywhere unless all traps are plainly for EXIT.
 func namesSignal(script string, signal syscall.Signal) bool {
 	name := unix.SignalName(signal)
+	var isMentioned, hasOtherTrap bool
 	for line := range strings.Lines(script) {
 		code, _, _ := strings.Cut(" "+line, " #")
 		words := strings.FieldsFunc(strings.ToUpper(code), func(r rune) bool { return strings.ContainsRune(" \t\n;'\"", r) })
-		hasNumber := slices.Contains(words, "TRAP") && slices.Contains(words, strconv.Itoa(int(signal)))
-		if hasNumber || slices.Contains(words, name) || slices.Contains(words, strings.TrimPrefix(name, "SIG")) {
+		hasName := slices.Contains(words, name) || slices.Contains(words, strings.TrimPrefix(name, "SIG"))
+		isTrap := slices.Contains(words, "TRAP")
+		if isTrap && (hasName || slices.Contains(words, strconv.Itoa(int(signal)))) {
 			return true
 		}
+		isMentioned = isMentioned || hasName
+		hasOtherTrap = hasOtherTrap || isTrap && !slices.Contains(words, "EXIT")
 	}
-	return false
+	return isMentioned && hasOtherTrap
 }
 
 // signalThroughShell sends a signal by the table at the top of this file. The caller holds k.mu.

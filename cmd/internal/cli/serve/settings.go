@@ -35,7 +35,7 @@ var settingUsage = map[string]string{
 	"events":            "number of events that the cluster keeps",
 	"world-events":      "number of events that each world keeps",
 	"notify":            "webhook URL that receives all events by HTTP POST, or none",
-	"notify-allow":      "host names, addresses and networks that webhooks can be sent to, such as hooks.slack.com,10.0.0.0/8; or any, or none",
+	"notify-allow":      "host names, addresses and networks that webhooks can be sent to, such as hooks.slack.com,10.0.0.0/8; or none; or any, with which only administrators can name a server's own addresses",
 
 	"unrequested-devices": "GPUs visible to new worlds that specify neither --gpus nor --devices: " +
 		"slot (one GPU per slot on hosts that have one slot per GPU, and none on other hosts) or all (all GPUs, including those of other worlds)",

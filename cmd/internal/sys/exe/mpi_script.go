@@ -71,7 +71,8 @@ func (s *scriptSearch) in(c Command, depth int) (string, MPIFamily) {
 // readShellScript returns the path and the start of the shell script that a command runs, if any.
 func readShellScript(files userpath.FS, c Command) (path, text string) {
 	path, line := readProgram(files, c)
-	first := slices.IndexFunc(c.Args, func(word string) bool { return !strings.HasPrefix(word, "-") })
+	isOperand := func(word string) bool { return !strings.HasPrefix(word, "-") && word != "pipefail" }
+	first := slices.IndexFunc(c.Args, isOperand)
 	switch {
 	case IsShell(c.Program) && first >= 0 && !slices.Contains(c.Args[:first], "-c"):
 		path = PathFrom(c.WorkingDirectory, c.Args[first])
@@ -99,6 +100,8 @@ func shellCommands(script string) (commands [][]string) {
 			word.WriteRune(r)
 		case r == '"' || r == '\'' || (r == '#' && word.Len() == 0):
 			quote = r
+		case r == '(' && word.Len() == 0 && len(words) == 0: // a subshell
+		case r == ')' && !strings.Contains(word.String(), "("):
 		case !strings.ContainsRune(" \t\n;&|", r):
 			word.WriteRune(r)
 		default:

@@ -156,8 +156,9 @@ func TestDefaults_SignalsReachTheProgramBelowAShell(t *testing.T) {
 	t.Run("a warning spares a shell without a handler", func(t *testing.T) {
 		u := p.user(t)
 		for script, want := range map[string]string{
-			"#!/bin/sh\n":                        "survived",
-			"#!/bin/bash\n# USR1\ntrap : EXIT\n": "survived",
+			"#!/bin/sh\n":                                                    "survived",
+			"#!/bin/bash\n# USR1\ntrap : EXIT\n":                             "survived",
+			"#!/bin/bash\ntrap : EXIT\necho USR1\n":                          "survived",
 			"#!/bin/bash\ntrap 'echo warned' EXIT\ntrap 'echo saves' USR1\n": "saves",
 		} {
 			u.write("job.sh", script+"sleep 3; echo survived")
@@ -187,6 +188,8 @@ func TestDefaults_NoMPIRankRunsAlone(t *testing.T) {
 	u.sh("mkdir bin; mpicc.mpich solver.c -o bin/solver; mpicc.openmpi solver.c -o open")
 	u.write("job.sh", "#!/bin/sh\n# prepare\nBIN=./bin\nSEED=1 nice \"$BIN/solver\" --fast")
 	u.fails("use --mpi,", "muster submit --wait --procs 2 job.sh")
+	u.write("sub.sh", "(cd bin && ./solver)")
+	u.fails("use --mpi,", "muster submit --wait --procs 2 -- bash -euo pipefail sub.sh")
 	u.fails("use --mpirun", "muster submit --wait --procs 2 -- ./open")
 	require.Equal(t, 2, strings.Count(u.sh("muster submit --wait --procs 2 --mpi job.sh"), "size 2"))
 	require.Equal(t, 2, strings.Count(u.sh("muster submit --wait --procs 2 --mpi=false job.sh"), "size 1"))
