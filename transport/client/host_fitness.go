@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"syscall"
 
 	musterv1 "muster/proto/muster/v1"
@@ -149,8 +150,10 @@ func publicReason(order *musterv1.SpawnOrder, err error) error {
 		return fmt.Errorf("%w: the start of a private job has failed; see the log of its agent", ErrUnwell)
 	case !isPersonal:
 		return err
-	case errors.As(err, &errno):
+	case !errors.As(err, &errno): // such as the text of a keeper, which names the program
+		return fmt.Errorf("%w: the start of a job has failed; see the log of its agent", ErrUnwell)
+	case errors.As(err, new(*fs.PathError)):
 		return fmt.Errorf("%w: %w; see the log of its agent", ErrUnwell, errno)
 	}
-	return fmt.Errorf("%w: the start of a job has failed; see the log of its agent", ErrUnwell)
+	return err
 }

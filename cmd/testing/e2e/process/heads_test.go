@@ -159,9 +159,11 @@ func TestRun_TakesASpareNode(t *testing.T) {
 	t.Parallel()
 	addresses, err := scratch.FreeAddresses(1)
 	require.NoError(t, err)
+	// A node that is lost before the head knows of its rank's start causes no restart.
+	const script = `"$0" world wait "$MUSTER_WORLD" --for live >/dev/null && echo ready; sleep 1000`
 	start := func(name string) *Program {
 		return Start(t, name, "run", "--nnodes", "2", "-n", "1", "--head", addresses[0], "--restart", "all",
-			"--", "sh", "-c", "echo ready; sleep 1000")
+			"--", "sh", "-c", script, Binary(t))
 	}
 	head := start("head")
 	requireText(t, head, "waiting for 1 of 2 nodes", 1)

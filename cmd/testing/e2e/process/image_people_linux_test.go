@@ -32,7 +32,7 @@ func TestImage_Guards(t *testing.T) {
 	content := imagetest.Busybox(t, "private")
 	private, public := registry.Push(t, "lab/train:1", content), imagetest.OCIArchive(t, imagetest.Busybox(t, "public"))
 	p.agentEnv = registry.Env()[:1]
-	h := p.host(t, "a", []string{"ann", "bob", "cat"}, "--user", "cat")
+	h := p.host(t, "a", []string{"ann", "bob", "cat"}, "--user", "cat", "--separate-owners=false")
 	ann, bob := p.add(t, "ann", "--role", "user", "--unix-user", "ann"), p.add(t, "bob", "--role", "user", "--unix-user", "bob")
 	dora, emil := p.add(t, "dora", "--role", "user"), p.add(t, "emil", "--role", "user") // both run as cat
 	ann.env, dora.env = append(ann.env, registry.Env()...), append(dora.env, registry.Env()...)

@@ -140,13 +140,14 @@ func TestJobFiles(t *testing.T) {
 		require.NoFileExists(t, filepath.Join(s.dir, "started"))
 	})
 
-	t.Run("logs count the tasks that are forgotten", func(t *testing.T) {
+	t.Run("logs have the tasks that are forgotten", func(t *testing.T) {
 		s := newShell(t)
 		s.exits(0, "cluster", "set", "ended-worlds=2")
 		name := s.submit("--array", "0-4", "--", "echo", "done")
 		s.exits(0, "job", "wait", name)
-		_, errs := s.exits(0, "logs", name)
-		require.Regexp(t, "the output of [34] tasks or replicas is missing", errs)
+		out, errs := s.exits(0, "logs", name)
+		require.Equal(t, 5, strings.Count(out, "done"))
+		require.Empty(t, errs)
 	})
 }
 

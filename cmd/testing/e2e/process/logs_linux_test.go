@@ -49,8 +49,8 @@ func TestLogs_GoWithTheirWorld(t *testing.T) {
 	}
 	c.Eventually("the logs of the deleted world to go", isGone("deleted"))
 	require.Equal(t, "text", c.must("logs", "displaced/0", "--state-dir", string(state)))
-	c.must("cluster", "set", "retention=1s")
-	c.Eventually("the retention of the other world to pass", isGone("displaced"))
+	c.must("cluster", "set", "retention=1s", "history=1s")
+	c.Eventually("the other world to leave the history", isGone("displaced"))
 }
 
 func TestLogs_FollowedAfterTheirDeletion(t *testing.T) {

@@ -59,7 +59,7 @@ func TestPeople(t *testing.T) {
 
 	t.Run("programs run as their owners", func(t *testing.T) {
 		require.Equal(t, isAnn, ann.output(t, "who", whoAmI))
-		require.Equal(t, "65534 65534 nobody /\n", dan.output(t, "who-else", whoAmI))
+		require.Regexp(t, `^21\d{8} 65534 muster-21\d{8} \S+/muster-homes/muster-21\d{8}\n$`, dan.output(t, "who-else", whoAmI))
 	})
 
 	t.Run("no program reaches that of another user", func(t *testing.T) {

@@ -51,7 +51,7 @@ func TestDefaults_WhoReadsAJob(t *testing.T) {
 	lab.awaitRefusal("bob", "muster logs plain", "muster team set lab --share-output")
 	require.Equal(t, "batch 2", lab.mustAs("bob", "squeue -h -t all -j 3 -o '%j %C'"))
 	masked := strings.Replace(whole, token, "***", 1)
-	require.Equal(t, masked+"\n", lab.must("logs", "plain/0"))
+	require.Equal(t, masked, lab.must("logs", "plain/0"))
 	require.NotContains(t, lab.must("explain", "plain")+lab.must("jobs", "--all", "--since", "1h", "-o", "json"), token)
 
 	lab.must("team", "set", "lab", "--share-output")

@@ -174,7 +174,8 @@ func TestDefaults_VariablesAreEncrypted(t *testing.T) {
 	t.Parallel()
 	p := newBatchPool(t, 1)
 	u := p.user(t)
-	const create = "muster world create w --procs 1 --restart all --env A=planted-1 --env B=planted-2 -- sh -c 'echo $A $B >>seen; exec sleep 600'"
+	const create = "muster world create w --procs 1 --restart all --cwd $PWD --env A=planted-1 --env B=planted-2 " +
+		"-- sh -c 'echo $A $B >>seen; exec sleep 600'"
 	u.sh(create + "; " + create)
 	u.sh("muster submit --wait --name many --array 0-1 --env A=planted-3 $(seq -f '--env V%g=x' 100) -- sh -c 'echo $A >>tasks'")
 	u.awaitText("seen", "planted-1 planted-2\n")

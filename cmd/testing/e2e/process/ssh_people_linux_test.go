@@ -45,8 +45,8 @@ func TestSSH_Colleagues(t *testing.T) {
 	ann, dan := p.add(t, "ann", "--role", "user", "--unix-user", "ann"), p.add(t, "dan", "--role", "user", "--unix-user", "ann")
 	bob, cat := p.add(t, "bob", "--role", "user"), p.add(t, "cat", "--role", "user")
 	anns, bobs := newLaptop(t, p.Cluster, ann.env...), newLaptop(t, p.Cluster, bob.env...)
-	host := p.host(t, "a", []string{"ann"}, "--user", "nobody", "--label", "agent=a")
-	p.host(t, "b", []string{"ann"}, "--user", "nobody", "--label", "agent=b")
+	host := p.host(t, "a", []string{"ann"}, "--user", "nobody", "--separate-owners=false", "--label", "agent=a")
+	p.host(t, "b", []string{"ann"}, "--user", "nobody", "--separate-owners=false", "--label", "agent=b")
 	start := func(by person, job, agent string) (port string) {
 		by.must(t, "submit", "--name", job, "--private", "--on", "agent="+agent, "--env", "PUBLIC="+p.public, "--env", "NOTEBOOK="+notebook,
 			"--", need.DebianPython, "-S", "-c", notebook, job)
