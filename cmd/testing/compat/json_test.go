@@ -241,7 +241,8 @@ func (o tour) roles() {
 }
 
 func (o tour) liveWorld() {
-	o.show("world create", "live --procs 2 --devices 1 --label a=b --env A=b --restart all --grace 1s -- sleep 600")
+	// A backup has the value of A encrypted, and only the empty one among its plain variables.
+	o.show("world create", "live --procs 2 --devices 1 --label a=b --env A=b --env EMPTY= --restart all --grace 1s -- sleep 600")
 	o.show("world wait", "live --for live")
 	o.awaitUsage("live")
 	o.show("world label", "live c=d")
