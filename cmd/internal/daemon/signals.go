@@ -25,7 +25,7 @@ func (s *Signaled) Error() string { return fmt.Sprintf("ended by %s", unix.Signa
 func UntilSignal() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	NotifyEnd(signals, os.Interrupt, syscall.SIGTERM)
 	go func() {
 		first := <-signals
 		cancel(&Signaled{first.(syscall.Signal)})

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -84,14 +85,17 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running predec
 		commandVariables, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
 		replaced := replacedVariable + "=" + running.GraceEnd().String()
 		env := slices.Concat(os.Environ(), service.Variables, commandVariables, []string{replaced})
-		// The next agent would not learn of a stop that this one has caught meanwhile. A signal to the
-		// whole process group may have ended the steps above before it ends ctx.
+		// A stop signal to the whole process group may have ended the steps above before it arrives
+		// here.
 		if daemon.ComesWithStop(ctx) {
 			takeBack()
 			return
 		}
-		err := syscall.Exec(binary, os.Args, env) // It returns only if it fails.
+		err := daemon.Exec(binary, env)
 		takeBack()
+		if errors.Is(err, daemon.ErrEnding) {
+			return
+		}
 		signal.Notify(hangups, syscall.SIGHUP)
 		log.Error("replacing this agent failed; it goes on", "error", err)
 	}
@@ -104,7 +108,7 @@ func exitOnRestart(running predecessor, service *daemon.Systemd, log hclog.Logge
 		return
 	}
 	restarts := make(chan os.Signal, 1)
-	signal.Notify(restarts, syscall.SIGQUIT)
+	daemon.NotifyEnd(restarts, syscall.SIGQUIT)
 	go func() {
 		<-restarts
 		// Unlike a reload, a restart cannot be refused. The next agent would kill these ranks, or give

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"sync"
-	"syscall"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/daemon"
@@ -39,13 +38,13 @@ func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) e
 
 // restartProcess runs the server again with the same process id, so that a repair needs no service
 // manager. A node that has met damage cannot be closed, since Raft is still waiting for its read.
-func restartProcess(ctx context.Context, systemd *daemon.Systemd) error {
-	if ctx.Err() != nil {
-		return nil
-	}
+func restartProcess(systemd *daemon.Systemd) error {
 	path, err := os.Executable()
 	if err == nil {
-		err = syscall.Exec(path, os.Args, append(os.Environ(), systemd.Variables...))
+		err = daemon.Exec(path, append(os.Environ(), systemd.Variables...))
+	}
+	if errors.Is(err, daemon.ErrEnding) {
+		return nil
 	}
 	return fmt.Errorf("restart for the repair: %w; start the server again", err)
 }
@@ -106,13 +105,13 @@ func (f *serverFlags) serve(ctx context.Context, c *base.Globals, cfg node.Confi
 			return err
 		}
 		cfg.Logger.Error("a file is damaged, and the node needs it: restarting for a repair", "damage", damage.Finding())
-		return restartProcess(ctx, systemd)
+		return restartProcess(systemd)
 	case err = <-n.Reopen():
 		n.Abandon()
 		if err != nil {
 			return err
 		}
-		return restartProcess(ctx, systemd)
+		return restartProcess(systemd)
 	case problem := <-hangs: // possibly during the shutdown
 		n.Abandon()
 		return base.WithCode(base.ExitDiskHangs, fmt.Errorf(
