@@ -13,6 +13,7 @@
 //	env.go       the command that env(1) runs
 //	python.go    whether a program is Python
 //	mpi.go       the families of MPI, and the wrappers around an MPI program; mpi_script.go has scripts
+//	shell.go     the commands of a shell script
 //	loader.go    the MPI library among those that a program loads
 //	elf.go       the libraries that an ELF file names
 package exe

@@ -44,6 +44,19 @@ const maxWrappedWords = 64
 // mpiLaunchers start the processes of an MPI program themselves.
 var mpiLaunchers = []string{"mpirun", "mpiexec", "orterun", "prterun", "srun", "muster"}
 
+// mpiTools start no MPI job, although they are linked against MPI or may name such a program.
+var mpiTools = []string{
+	"ompi_info", "oshmem_info", "mpichversion", "mpivars",
+	"cp", "mv", "ln", "rm", "ls", "chmod", "install", "rsync", "tar", "make", "mpicc", "mpicxx", "mpif90", "mpifort",
+	"test", "[", "echo", "which", "file", "stat", "ldd", "md5sum", "sha256sum",
+}
+
+// needsNoLauncher reports whether neither a program nor its arguments can run MPI alone.
+func needsNoLauncher(program string) bool {
+	stem, _, _ := strings.Cut(filepath.Base(program), ".")
+	return slices.Contains(mpiLaunchers, stem) || slices.Contains(mpiTools, filepath.Base(program))
+}
+
 // plainWrappers run one command with their own variables and descriptors, so PMI reaches it.
 var plainWrappers = []string{
 	"nice", "ionice", "chrt", "choom", "taskset", "numactl", "hwloc-bind", "prlimit", "setarch",
@@ -97,21 +110,31 @@ func behindWrapper(files userpath.FS, c Command) Command {
 	return c
 }
 
-// shellWords splits a command roughly as a shell would. It expands variables, drops quotes, and
-// turns each separator of commands into the word ";".
-func shellWords(c Command) []string {
-	line := os.Expand(strings.Join(c.Args, " "), func(name string) string { return ValueOf(c.Env, name) })
-	line = strings.NewReplacer(`"`, "", "'", "", ";", " ; ", "&", " ; ", "|", " ; ", "\n", " ; ").Replace(line)
-	endsWord := func(r rune) bool { return strings.ContainsRune(" \t()<>", r) }
-	return append([]string{c.Program}, strings.FieldsFunc(line, endsWord)...)
+// wordsOf returns the words of a command. Those of a shell's command line take the place of that
+// line, with their variables expanded, and with the word ";" before each command.
+func wordsOf(c Command) []string {
+	words := []string{c.Program}
+	hasShell := IsShell(c.Program)
+	for i, arg := range c.Args {
+		isLine := hasShell && i > 0 && strings.HasPrefix(c.Args[i-1], "-") && strings.HasSuffix(c.Args[i-1], "c")
+		hasShell = hasShell || IsShell(arg)
+		if !isLine {
+			words = append(words, arg)
+			continue
+		}
+		for _, command := range shellCommands(os.Expand(arg, func(name string) string { return ValueOf(c.Env, name) })) {
+			words = append(append(words, ";"), command...)
+		}
+	}
+	return words
 }
 
 // WrappedMPI returns the first argument that names an MPI program, also inside a shell's command
-// line. It skips the arguments of launchers and of Python, except for "-m mpi4py".
+// line. It skips the arguments of launchers, tools and Python, except for "-m mpi4py".
 func WrappedMPI(files userpath.FS, c Command) (string, MPIFamily) {
 	c, _ = BehindEnv(c)
-	words := shellWords(c)
-	var owner string // Python or a launcher, whose arguments reach to the next ";"
+	words := wordsOf(c)
+	var owner string // the program whose arguments reach to the next ";"
 	for i, word := range words[:min(len(words), maxWrappedWords)] {
 		switch stem, _, _ := strings.Cut(filepath.Base(word), "."); {
 		case word == ";":
@@ -121,7 +144,7 @@ func WrappedMPI(files userpath.FS, c Command) (string, MPIFamily) {
 		case owner != "" || strings.HasPrefix(word, "-"): // it names no program to check
 		case i > 0 && words[i-1] == "cd":
 			c.WorkingDirectory = PathFrom(c.WorkingDirectory, word)
-		case hasPythonsName(word) || slices.Contains(mpiLaunchers, stem):
+		case hasPythonsName(word) || needsNoLauncher(word):
 			owner = word
 		case i > 0:
 			c.Program = word

@@ -53,7 +53,7 @@ func (s *scriptSearch) in(c Command, depth int) (string, MPIFamily) {
 		if inner.Program == "cd" && len(inner.Args) > 0 {
 			c.WorkingDirectory = PathFrom(c.WorkingDirectory, inner.Args[0])
 		}
-		if stem, _, _ := strings.Cut(filepath.Base(inner.Program), "."); slices.Contains(mpiLaunchers, stem) {
+		if needsNoLauncher(inner.Program) {
 			continue
 		}
 		path, line := readProgram(s.files, inner)
@@ -84,42 +84,4 @@ func readShellScript(files userpath.FS, c Command) (path, text string) {
 		text = string(start)
 	})
 	return path, text
-}
-
-// shellCommands splits a script roughly into commands and words, without its comments and quotes.
-func shellCommands(script string) (commands [][]string) {
-	var words []string
-	var word strings.Builder
-	var quote rune // the one that is open, or # in a comment
-	for _, r := range strings.ReplaceAll(script, "\\\n", " ") + "\n" {
-		switch {
-		case quote == '#' && r != '\n':
-		case quote != 0 && r == quote:
-			quote = 0
-		case quote != 0 && quote != '#':
-			word.WriteRune(r)
-		case r == '"' || r == '\'' || (r == '#' && word.Len() == 0):
-			quote = r
-		case r == '(' && word.Len() == 0 && len(words) == 0: // a subshell
-		case r == ')' && !strings.Contains(word.String(), "("):
-		case !strings.ContainsRune(" \t\n;&|", r):
-			word.WriteRune(r)
-		default:
-			quote = 0
-			if word.Len() > 0 {
-				words = append(words, word.String())
-				word.Reset()
-			}
-			if r != ' ' && r != '\t' && len(words) > 0 {
-				commands, words = append(commands, words), nil
-			}
-		}
-	}
-	return commands
-}
-
-// IsShell reports whether a program has the name of a shell.
-func IsShell(program string) bool {
-	name := strings.TrimPrefix(filepath.Base(program), "-") // as in a login shell
-	return slices.Contains([]string{"sh", "bash", "dash", "ash", "zsh", "ksh", "mksh", "csh", "tcsh", "fish"}, name)
 }
