@@ -27,7 +27,9 @@ import (
 //	any other                        is spared         is spared
 //
 // A shell gets the stop signal so that it does not go on to its next command. The children of a
-// worker get nothing, since data loaders must survive while it saves its work.
+// worker get nothing, since data loaders must survive while it saves its work. A shell that would
+// answer with its trap on EXIT is held until its workers have ended, since that trap may copy or
+// delete the files that they are saving.
 //
 // For example, a script runs `python3 train.py | tee log`. A stop ends the script, and reaches the
 // trainer. tee goes on, and gets the signal only if it outlives the trainer.
@@ -68,11 +70,13 @@ type shellSearch struct {
 	shells  []int        // the receivers that are shells
 	workers []proc.Entry // the other receivers
 	waiting []proc.Entry // the inner shells with workers, which may save in a trap after those
+
+	held map[int][]proc.Entry // the shells to hold, with the processes that each waits for
 }
 
 // visit adds the receivers among a shell and its descendants.
 func (s *shellSearch) visit(shell, depth int) (hasWorkers bool) {
-	before := len(s.workers)
+	before, waitingBefore := len(s.workers), len(s.waiting)
 	for _, child := range proc.ChildrenOf(shell) {
 		switch {
 		case isShell(child.PID) && depth < maxShellDepth:
@@ -86,6 +90,9 @@ func (s *shellSearch) visit(shell, depth int) (hasWorkers bool) {
 	hasWorkers = len(s.workers) > before
 	if !s.spares(shell, depth == 0, hasWorkers) {
 		s.shells = append(s.shells, shell)
+	}
+	if s.isStop && hasWorkers && proc.Catches(shell, s.signal) && !s.hasTrap(shell) {
+		s.held[shell] = slices.Concat(s.workers[before:], s.waiting[waitingBefore:])
 	}
 	return hasWorkers
 }
@@ -144,9 +151,13 @@ func namesSignal(script string, signal syscall.Signal) bool {
 // signalThroughShell sends a signal by the table at the top of this file. The caller holds k.mu.
 func (k *process) signalThroughShell(signal syscall.Signal) {
 	search := shellSearch{signal: signal, isStop: signal == k.spec.StopSignal, isWarning: signal == k.warning, user: k.spec.User}
+	search.held = map[int][]proc.Entry{}
 	search.visit(k.status.Program, 0)
 	slices.Reverse(search.shells) // the outermost first, so that none sees a child end and goes on
 	for _, shell := range search.shells {
+		if workers, isHeld := search.held[shell]; isHeld {
+			k.holdShell(shell, workers)
+		}
 		_ = unix.Kill(shell, signal)
 	}
 	for _, worker := range search.workers {
@@ -155,6 +166,29 @@ func (k *process) signalThroughShell(signal syscall.Signal) {
 	if search.isStop {
 		k.workers = append(search.workers, search.waiting...)
 	}
+}
+
+// holdShell suspends a shell until its workers have ended. A signal stays pending meanwhile. The
+// caller holds k.mu.
+func (k *process) holdShell(pid int, workers []proc.Entry) {
+	shell, _ := proc.ReadEntry(strconv.Itoa(pid))
+	_ = unix.Kill(pid, unix.SIGSTOP)
+	go func() {
+		for slices.ContainsFunc(workers, stillRuns) {
+			time.Sleep(workerPoll)
+		}
+		time.Sleep(broadcastDelay) // tee has yet to write the last lines
+		k.unlessOver(func() {
+			if stillRuns(shell) && !k.isPaused() {
+				_ = unix.Kill(pid, unix.SIGCONT)
+			}
+		})
+	}()
+}
+
+func stillRuns(e proc.Entry) bool {
+	now, ok := proc.ReadEntry(strconv.Itoa(e.PID))
+	return ok && now.Born == e.Born && !now.Zombie
 }
 
 // awaitWorkers lets the workers that have had the stop signal end by themselves, within the grace
@@ -166,11 +200,7 @@ func (k *process) awaitWorkers() {
 		until = k.until
 	}
 	k.mu.Unlock()
-	runs := func(worker proc.Entry) bool {
-		now, ok := proc.ReadEntry(strconv.Itoa(worker.PID))
-		return ok && now.Born == worker.Born && !now.Zombie
-	}
-	for slices.ContainsFunc(workers, runs) && time.Now().Before(until) {
+	for slices.ContainsFunc(workers, stillRuns) && time.Now().Before(until) {
 		k.awaitReaped(workerPoll)
 	}
 	if len(workers) > 0 {

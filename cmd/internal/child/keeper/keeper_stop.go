@@ -353,6 +353,7 @@ func (k *process) ask() {
 			k.killPaused()
 			return
 		}
+		_ = unix.Kill(-k.status.Program, unix.SIGCONT) // a suspended process would not handle the signal
 		broadcast := k.takeUnmatched(time.Now().Add(-broadcastWindow), k.stopSignals()...)
 		passed := k.reachedByPassed()
 		switch {
@@ -363,7 +364,6 @@ func (k *process) ask() {
 		case !k.exited:
 			k.reached = k.signal(k.spec.StopSignal)
 		}
-		_ = unix.Kill(-k.status.Program, unix.SIGCONT) // a suspended process would not handle the signal
 	})
 }
 

@@ -63,15 +63,15 @@ func IsKilled(pid int) bool { return IsPending(pid, unix.SIGKILL) }
 
 // IsPending reports whether a process has yet to receive a signal that was sent to it. A fatal one
 // stays pending while the process dies.
-func IsPending(pid int, s unix.Signal) bool {
-	pending, _ := strconv.ParseUint(StatusOf(pid).Field("ShdPnd"), 16, 64)
-	return pending&(1<<(s-1)) != 0
-}
+func IsPending(pid int, s unix.Signal) bool { return hasSignal(StatusOf(pid).Field("ShdPnd"), s) }
 
 // Catches reports whether a process has a handler for a signal.
-func Catches(pid int, s unix.Signal) bool {
-	caught, _ := strconv.ParseUint(StatusOf(pid).Field("SigCgt"), 16, 64)
-	return caught&(1<<(s-1)) != 0
+func Catches(pid int, s unix.Signal) bool { return hasSignal(StatusOf(pid).Field("SigCgt"), s) }
+
+// hasSignal reports whether a signal is in a mask of /proc/PID/status.
+func hasSignal(mask string, s unix.Signal) bool {
+	bits, _ := strconv.ParseUint(mask, 16, 64)
+	return bits&(1<<(s-1)) != 0
 }
 
 // Survivors returns the processes among pids that were killed or are exiting, but have not ended.
