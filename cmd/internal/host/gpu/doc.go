@@ -10,6 +10,7 @@
 //	late.go        notices GPUs whose nodes appear after the agent has started
 //	memory.go      keeps the cluster's verdicts on the disk, for a cluster that has lost them
 //	outsiders.go   finds processes that Muster has not started
+//	start_check.go looks for them again just before a start
 //	strangers.go   spares a job without --gpus the faults of GPUs that it does not use
 //
 // A device is a name that the host offers, such as "0" or a UUID. A card is the physical GPU that
