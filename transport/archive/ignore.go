@@ -116,10 +116,11 @@ func neverTravels(name string, isDir bool) bool {
 	return name == ".git" || isDir && path.Ext(name) == ".muster"
 }
 
-// credentialFile matches the names of the files in which other programs keep passwords and keys.
+// credentialFile matches the paths of the files in which other programs keep passwords and keys.
 // Servers and backups store archives without encryption.
 var credentialFile = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(\.env(\..+)?|\.envrc|\.netrc|\.npmrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|dsa|ecdsa|ed25519))$`)
+	return regexp.MustCompile(`(^|/)([^/]*\.env|\.env\.[^/]+|\.envrc|\.netrc|\.npmrc|\.pgpass|\.pypirc|\.git-credentials|` +
+		`id_(rsa|dsa|ecdsa|ed25519)|\.aws/credentials|\.kube/config|\.docker/config\.json|kaggle\.json)$`)
 })
 
 // withholds reports whether a file stays behind because its name suggests credentials. A pattern of
@@ -127,7 +128,7 @@ var credentialFile = sync.OnceValue(func() *regexp.Regexp {
 func (ig *ignores) withholds(file string) bool {
 	name := filepath.Base(file)
 	isTemplate := slices.Contains([]string{".example", ".sample", ".template"}, filepath.Ext(name))
-	if isTemplate || !credentialFile().MatchString(name) {
+	if isTemplate || !credentialFile().MatchString(filepath.ToSlash(file)) {
 		return false
 	}
 	return newIgnores(ig.top, []patterns{{text: name}}, ig.muster).matches(file, false)

@@ -13,7 +13,10 @@ from ._errors import ConfigError, UploadError
 MUSTER_IGNORE = ".musterignore"
 _MAX_BYTES = 1 << 20
 # Other programs keep passwords and keys in these. Servers and backups store archives without encryption.
-_CREDENTIAL_FILE = re.compile(r"\.env(\..+)?|\.envrc|\.netrc|\.npmrc|\.pgpass|\.pypirc|\.git-credentials|id_(rsa|dsa|ecdsa|ed25519)")
+_CREDENTIAL_FILE = re.compile(
+    r"(^|/)([^/]*\.env|\.env\.[^/]+|\.envrc|\.netrc|\.npmrc|\.pgpass|\.pypirc|\.git-credentials|"
+    r"id_(rsa|dsa|ecdsa|ed25519)|\.aws/credentials|\.kube/config|\.docker/config\.json|kaggle\.json)\Z"
+)
 # pathspec also matches the content of a matching directory, so "!src/" would bring back src/a.log.
 # Git does not. Patterns and paths therefore get a last element that no real path has.
 _END = "/\0"
@@ -74,8 +77,7 @@ class Ignores:
 
     def withholds(self, path: str) -> bool:
         """Report whether a file stays behind because its name suggests credentials. "!.env" in .musterignore lets one travel."""
-        name = os.path.basename(path)
-        is_suspect = _CREDENTIAL_FILE.fullmatch(name) is not None and not name.endswith((".example", ".sample", ".template"))
+        is_suspect = _CREDENTIAL_FILE.search(path) is not None and not path.endswith((".example", ".sample", ".template"))
         return is_suspect and _decide(self.muster, path, False, default=True)
 
 
