@@ -44,8 +44,8 @@ func runHolder() error {
 	if err := runHooks(plan.Hooks); err != nil {
 		return err
 	}
-	if plan.ReadOnly {
-		if err := protectImage(); err != nil {
+	if scratch := makeScratchDirs(); plan.ReadOnly {
+		if err := protectImage(scratch); err != nil {
 			return fmt.Errorf("make the image read-only: %w; mend the image", withoutPath(err))
 		}
 	}
@@ -179,17 +179,22 @@ func attach(tree int, target string) error {
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-// protectImage makes writes to the image fail, since they would vanish with the container. It
-// follows the hooks, which write there. Each of scratchDirs becomes a mount, and so stays writable.
-func protectImage() error {
+// makeScratchDirs creates those of scratchDirs that the image lacks, and returns the paths of all.
+// It omits any that an odd image or a read-only mount prevents.
+func makeScratchDirs() (paths []string) {
 	for _, dir := range scratchDirs {
 		path, err := securejoin.SecureJoin(rootDir, dir)
-		if err != nil {
-			return err
+		if err == nil && path != rootDir && os.MkdirAll(path, 0o755) == nil {
+			paths = append(paths, path)
 		}
-		if path == rootDir || os.MkdirAll(path, 0o755) != nil { // an odd image, or a read-only mount
-			continue
-		}
+	}
+	return paths
+}
+
+// protectImage makes writes to the image fail, since they would vanish with the container. It
+// follows the hooks, which write there. Each scratch path becomes a mount, and so stays writable.
+func protectImage(scratch []string) error {
+	for _, path := range scratch {
 		if err := unix.Mount(path, path, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 			return err
 		}

@@ -37,7 +37,7 @@ type Plan struct {
 	ReadOnly bool
 }
 
-// scratchDirs are the directories of a read-only image in which programs expect to write. Nobody
+// scratchDirs are the directories of an image in which programs expect to write. Nobody
 // keeps results there. /tmp is the host's.
 var scratchDirs = []string{"/var/tmp", "/run"}
 
