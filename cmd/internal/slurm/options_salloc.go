@@ -25,7 +25,8 @@ const allocationVariables = `ACCOUNT ACCTG_FREQ CLUSTERS CONSTRAINT CONTAINER CO
 
 // SallocVariables returns the settings of the variables SALLOC_*. lookUp is like os.LookupEnv.
 func SallocVariables(lookUp func(string) (string, bool)) Settings {
-	return fromVariables(SallocOptions(), "SALLOC_", allocationVariables+" KILL_CMD:kill-command", lookUp)
+	ofAllCommands := fromVariables(SallocOptions(), "SLURM_", "CLUSTERS", lookUp)
+	return append(ofAllCommands, fromVariables(SallocOptions(), "SALLOC_", allocationVariables+" KILL_CMD:kill-command", lookUp)...)
 }
 
 // LoneSrunVariables returns the settings that a srun without a job takes from variables.

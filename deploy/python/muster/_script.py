@@ -19,6 +19,10 @@ _ENDINGS = ".py", ".bash", ".R", ".jl", ".pl", ".sh", ".sbatch", ".slurm"
 _SHELL = re.compile(r"(ba|da|k|z|t?c)?sh")
 _LAUNCHERS = "torchrun", "accelerate", "deepspeed", "mpirun", "mpiexec"
 _INTERPRETER = re.compile(r"python[\d.]*|pypy3?|uv|Rscript|julia|perl|(ba|da|k|z|t?c)?sh|torchrun|accelerate|deepspeed")
+_WRAPPERS = "env", "nice", "nohup", "numactl", "stdbuf", "taskset", "time", "timeout"
+_WRAPPER_OPTION = re.compile(r"^[-\d]|=")  # or an assignment, or a number
+_ARRAY_LINE = re.compile(rb"^#SBATCH\s(?:[^#\n]*\s)?(?:--array|-a)", re.MULTILINE)
+_MUSTER_LINE = re.compile(rb"^#MUSTER\s", re.MULTILINE)
 _RULES_WITH_PINS = 8
 
 
@@ -44,6 +48,17 @@ def add_script(spec: api.WorldSpec, upload: StrPath | None) -> None:
     raise ValueError("cannot use store_script: the command does not name a readable local script; give one, such as ./job.sh")
 
 
+def refuse_batch_script(program: api.Exec, upload: StrPath | None) -> None:
+    """Refuse a script for sbatch whose tasks would all do the same, or whose #MUSTER lines would be lost."""
+    for word in _candidates([program.program, *program.args]):
+        content = _read(os.path.join(program.working_directory or local_path(upload or ""), word)) or b""
+        has_index = b"MUSTER_ARRAY_INDEX" in content or any(variable.key == "SLURM_ARRAY_TASK_ID" for variable in program.variables)
+        if _MUSTER_LINE.search(content) or (_ARRAY_LINE.search(content) and not has_index):
+            raise ValueError(
+                f"cannot submit {word!r:.200}: its #SBATCH --array or #MUSTER lines would have no effect; run it with 'muster sbatch'"
+            )
+
+
 def mark_script(program: api.Exec) -> None:
     """Name the script that a program must run as it is now, if it has one. pin_scripts completes that."""
     command = [program.program, *program.args]
@@ -51,6 +66,7 @@ def mark_script(program: api.Exec) -> None:
         before = [os.path.basename(earlier) for earlier in command[: command.index(word)]]
         # Any other program, such as pytest or cp, may give the name of the file a meaning.
         is_run = not before or any(map(_INTERPRETER.fullmatch, before)) and "pytest" not in before
+        is_run = is_run or before[0] in _WRAPPERS and all(map(_WRAPPER_OPTION.search, command[1 : len(before)]))
         if not is_run or _INTERPRETER.fullmatch(os.path.basename(word)):
             continue
         # An upload is a copy anyway, and an image has other files. mpirun starts the script on hosts that may lack a copy.

@@ -17,7 +17,7 @@ from ._image import image_stem
 from ._input import StrPath, join_path, local_path, text, working_directory
 from ._job import Job, report
 from ._job_set import JobSet
-from ._script import add_script, mark_script
+from ._script import add_script, mark_script, refuse_batch_script
 from ._settings import SubmitSettings, from_text, to_words, upsert_request
 from ._ulimits import add_ulimits
 
@@ -72,6 +72,7 @@ def submit_request(
     add_ulimits([request.spec], items)
     if (environment := exported(items, program)) is not None:
         request.spec.environment.CopyFrom(environment)
+    refuse_batch_script(program, upload)
     if store_script:
         add_script(request.spec, upload)
     elif store_script is None:

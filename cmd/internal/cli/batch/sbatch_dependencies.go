@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/slurm"
@@ -63,9 +64,12 @@ func (s *submission) findDependencies(
 
 // findDependency returns what a job waits for. The name is empty for nothing.
 func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Dependency) (name string, generation uint64, _ error) {
-	id, err := parseJobID(d.Job)
-	if err != nil { // such as 0, with which scripts begin a chain
+	if strings.Trim(d.Job, "0") == "" { // scripts begin a chain with it
 		return "", 0, nil
+	}
+	id, err := parseJobID(d.Job)
+	if err != nil {
+		return "", 0, err
 	}
 	const withPool = true
 	found, err := findIDs(ctx, cluster, []jobID{id}, withPool)

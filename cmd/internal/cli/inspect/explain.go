@@ -48,8 +48,11 @@ record from the job history.
 
 // explainWorldOrJob explains the world that a request names, or else the job with that name.
 func explainWorldOrJob(ctx context.Context, p render.Printer, cluster *client.Cluster, req *musterv1.ExplainRequest) (err error) {
-	req.World, err = lookup.NameToRead(ctx, cluster, req.World, req.Stale)
-	if err != nil {
+	arg := req.World
+	req.World, err = lookup.NameToRead(ctx, cluster, arg, req.Stale)
+	if err != nil && !req.Stale {
+		return withEarlierResults(ctx, cluster, arg, err)
+	} else if err != nil {
 		return err
 	}
 	explain := func() error { return explainWorld(ctx, p, cluster, req) }
@@ -78,7 +81,7 @@ func explainAbsent(ctx context.Context, p render.Printer, cluster *client.Cluste
 	if !isAbsent && !lookup.IsNotFound(err) {
 		return err
 	}
-	notes := resultNotes(ctx, cluster, name) // also for a task of an array in the history
+	notes := resultNotes(ctx, cluster, name, 0) // also for a task of an array in the history
 	if isAbsent && absent.Found.Job.GetOnlyHistory() {
 		return p.Message(absent.Found, func(t *render.Buffer) {
 			render.HistoryRecord(t, absent.Found.Job)
@@ -100,7 +103,7 @@ func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster
 	mayBeOnlyHistory := w.GetSpec() == nil && render.HasEnded(w)
 	var results []string
 	if (w.GetSpec().GetUpload() != nil || mayBeOnlyHistory) && render.HasEnded(w) && !req.Stale {
-		results = resultNotes(ctx, cluster, req.World)
+		results = resultNotes(ctx, cluster, req.World, 0)
 		answer.Notes = append(answer.Notes, results...)
 	}
 	if mayBeOnlyHistory && !req.Stale { // The record in the history has more details.
@@ -139,7 +142,7 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	var results []string
 	hasUpload := func(role *musterv1.RoleSpec) bool { return role.GetWorld().GetUpload() != nil }
 	if slices.ContainsFunc(job.GetSpec().GetRoles(), hasUpload) && render.JobHasEnded(job) && !stale {
-		results = resultNotes(ctx, cluster, job.Job)
+		results = resultNotes(ctx, cluster, job.Job, 0)
 	}
 	both := struct {
 		Job    render.API   `json:"job"`

@@ -109,9 +109,10 @@ func (l *jobLogs) printForgotten() error {
 }
 
 // resultNotes returns sentences on where hosts keep the files that a job has written into its
-// upload. It returns none after an error, since the rest of an explanation matters more.
-func resultNotes(ctx context.Context, cluster *client.Cluster, name string) (notes []string) {
-	answer, _ := cluster.Logs(ctx, &musterv1.LogsRequest{World: name, Results: true})
+// upload. Generation 0 is the latest run. It returns none after an error, since the rest of an
+// explanation matters more.
+func resultNotes(ctx context.Context, cluster *client.Cluster, name string, generation uint64) (notes []string) {
+	answer, _ := cluster.Logs(ctx, &musterv1.LogsRequest{World: name, Generation: generation, Results: true})
 	for _, kept := range answer.GetResults() {
 		notes = append(notes, fmt.Sprintf("the files that %s has written are on host %s, in %s", kept.World, kept.Machine, kept.Directory))
 	}
@@ -119,6 +120,16 @@ func resultNotes(ctx context.Context, cluster *client.Cluster, name string) (not
 		notes = append(notes, "there may be more such files; 'muster explain' finds those of one task or replica")
 	}
 	return notes
+}
+
+// withEarlierResults adds resultNotes to an error if arg is the number of an earlier run.
+func withEarlierResults(ctx context.Context, cluster *client.Cluster, arg string, err error) error {
+	if name, earlier, _ := lookup.Run(ctx, cluster, arg); earlier != 0 {
+		for _, note := range resultNotes(ctx, cluster, name, earlier) {
+			err = fmt.Errorf("%w; %s", err, note)
+		}
+	}
+	return err
 }
 
 func writeNotes(t *render.Buffer, notes []string) {

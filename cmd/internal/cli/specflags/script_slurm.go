@@ -52,6 +52,10 @@ func (f *Submit) refuseBatchScript(cmd *cobra.Command, s commandScript) error {
 				s.word, setting.Name, flags[0])
 		}
 	}
+	if script.Settings.Has("array") && !f.setsVariable("SLURM_ARRAY_TASK_ID") && !strings.Contains(s.text, "MUSTER_ARRAY_INDEX") {
+		return parse.Usagef("each task of %.200q would do the same, since only 'muster sbatch' sets SLURM_ARRAY_TASK_ID; "+
+			"use MUSTER_ARRAY_INDEX and delete '#SBATCH --array', or "+remedy, s.word)
+	}
 	return nil
 }
 

@@ -90,13 +90,15 @@ func TestDefaults_OfBatchJobs(t *testing.T) {
 		u.fails("muster sbatch", "muster submit odd.sh")
 		u.write("private.sh", "#!/bin/sh\n#MUSTER --private\ntrue")
 		u.fails("muster sbatch", "muster submit private.sh")
-		u.sh("muster submit --wait --array 1-3 sweep.sh")
-		require.Equal(t, "ran\nran\nran\n", u.read("runs"))
+		u.fails("would do the same", "muster submit --array 1-3 sweep.sh")
+		u.sh("sed -i 's/ran/$MUSTER_ARRAY_INDEX/' sweep.sh; muster submit --wait --array 1-3 sweep.sh")
+		require.Equal(t, "1 2 3", u.sh("sort runs | xargs"))
 	})
 
 	t.Run("no job starts against an unknown dependency", func(t *testing.T) {
 		ann, bob := p.person(t, "ann", "vision"), p.person(t, "bob", "audio")
 		id := bob.sbatch("--hold --array 0-1", "#!/bin/sh\ntrue")
+		bob.fails("99999", "sbatch -d afterok:"+strings.Repeat("9", 30)+" --wrap true")
 		bob.fails("no element 7", "sbatch -d afterok:"+id+"_7 --wrap true")
 		ann.fails("permission", "sbatch -d afterok:"+id+" --wrap true")
 		p.user(t).must("cluster", "set", "visibility=pool")
@@ -164,6 +166,19 @@ func TestDefaults_SignalsReachTheProgramBelowAShell(t *testing.T) {
 			u.write("job.sh", script+"sleep 3; echo survived")
 			require.Contains(t, u.sh("muster submit --wait --time 61s --warn USR1@1m ./job.sh"), want, script)
 		}
+	})
+
+	t.Run("a trap on EXIT finds what the trainer has saved", func(t *testing.T) {
+		u := p.user(t)
+		u.write("saver", saver)
+		u.write("inner.sh", "#!/bin/bash\ntrap 'cp log inner' EXIT\n./saver | tee log; touch next")
+		u.write("job.sh", "#!/bin/bash\ntrap 'cp inner outer' EXIT\n./inner.sh; touch next")
+		u.sh("muster submit --name staged --grace 10m ./job.sh")
+		u.awaitText("log", "ready")
+		u.sh("muster cancel staged")
+		u.shows("Stopped", "world", "get", "staged")
+		u.awaitText("outer", "saved with a loader")
+		u.sh("test ! -e next")
 	})
 
 	t.Run("an inner script saves in a trap", func(t *testing.T) {

@@ -74,9 +74,13 @@ func TestDefaults_AScriptRunsAsSubmitted(t *testing.T) {
 
 	t.Run("from Python", func(t *testing.T) {
 		u := p.person(t, "ann", "vision")
-		u.write("job.sh", "echo first")
-		u.python(`c.submit(["sh", "job.sh"], name="sdk", hold=True)`)
-		require.Equal(t, "first", u.sh("echo 'echo second' >job.sh; (muster release sdk; muster wait sdk) >&2; muster logs sdk/0"))
+		u.write("job.sh", "#!/bin/sh\necho first")
+		u.python(`c.submit(["sh", "job.sh"], name="sdk", hold=True); c.submit(["nice", "-n", "1", "./job.sh"], name="nice", hold=True)`)
+		u.sh("echo 'echo second' >job.sh; for job in sdk nice; do muster release $job; muster wait $job; done")
+		require.Equal(t, "first\nfirst", u.sh("muster logs sdk/0; muster logs nice/0"))
+
+		u.write("sweep.sh", "#!/bin/sh\n#SBATCH -J x --array=1-3\ntrue")
+		require.Contains(t, u.python("try: c.submit(['./sweep.sh'])\n    except ValueError as error: print(error)"), "muster sbatch")
 	})
 
 	t.Run("the upgrade step", func(t *testing.T) {
@@ -142,7 +146,8 @@ func TestDefaults_ResultsInAnUploadStay(t *testing.T) {
 	t.Parallel()
 	p := newBatchPool(t, 1)
 	u := p.user(t)
-	u.sh("mkdir -p project/src; cd project; echo code >src/a; echo old >notes; echo KEY=planted | tee .env .env.example")
+	u.sh("mkdir -p project/src project/.aws; cd project; echo code >src/a; echo old >notes")
+	u.sh("cd project; echo KEY=planted | tee .env .env.example prod.env .aws/credentials")
 	whereIs := func(name string) string {
 		t.Helper()
 		found := regexp.MustCompile(`has written are on host \S+, in (\S+)`).FindStringSubmatch(u.sh("muster explain " + name))
@@ -156,6 +161,11 @@ func TestDefaults_ResultsInAnUploadStay(t *testing.T) {
 	require.NotContains(t, u.sh("muster explain reads"), "has written")
 	files, ofTask := whereIs("train"), whereIs("sweep")
 	require.Equal(t, ".env.example notes out/model.pt src/a", u.sh("cd "+files+"; find . -type f -printf '%P\\n' | sort | xargs"))
+
+	u.sh("muster submit --wait --name twice --upload project -- touch result")
+	first, number := whereIs("twice"), u.sh(`muster world get twice -o json | sed -nE 's/.*"generation": *"?([0-9]+).*/\1/p' | head -1`)
+	u.sh("muster again twice; muster wait twice")
+	u.fails(first, "muster explain "+number)
 
 	u.must("cluster", "set", "retention=1s")
 	u.awaitOutput("^notes out/model.pt\n$", "cd "+files+"; find . -type f -printf '%P\\n' | sort | xargs")
