@@ -353,9 +353,11 @@ func (k *process) ask() {
 			k.killPaused()
 			return
 		}
-		_ = unix.Kill(-k.status.Program, unix.SIGCONT) // a suspended process would not handle the signal
 		broadcast := k.takeUnmatched(time.Now().Add(-broadcastWindow), k.stopSignals()...)
 		passed := k.reachedByPassed()
+		// A suspended process would not handle the signal. This follows the look at pending signals,
+		// and precedes signal, which may hold a shell.
+		_ = unix.Kill(-k.status.Program, unix.SIGCONT)
 		switch {
 		case broadcast:
 			k.reached = reachedAll
