@@ -154,5 +154,9 @@ func (g *versionGuard) check(ctx context.Context, need requirement) error {
 	case found.GetMachineVersion() >= need.rules:
 		return nil
 	}
-	return rpcstatus.Error(refuseOlderRules(ctx, server, found, need))
+	refusal := refuseOlderRules(ctx, server, found, need)
+	if refusal != nil && ctx.Err() != nil { // it lacks the server's answers, and would hide an earlier attempt's reason
+		return fmt.Errorf("server %s: %w: %w", g.conn.Target()[len(scheme):], errNotConnected, ctx.Err())
+	}
+	return rpcstatus.Error(refusal)
 }
