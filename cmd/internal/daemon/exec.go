@@ -13,7 +13,7 @@ var ErrEnding = errors.New("this process was asked to end")
 // askedToEnd keeps the first signal that asks this process to end. Nothing receives from it.
 var askedToEnd = make(chan os.Signal, 1)
 
-// NotifyEnd is signal.Notify for signals that ask this process to end. Exec loses none of them.
+// NotifyEnd is signal.Notify for signals that ask this process to end. Exec refuses after one.
 func NotifyEnd(signals chan<- os.Signal, which ...os.Signal) {
 	signal.Notify(askedToEnd, which...)
 	signal.Notify(signals, which...)

@@ -44,7 +44,8 @@ func runHolder() error {
 	if err := runHooks(plan.Hooks); err != nil {
 		return err
 	}
-	if scratch := makeScratchDirs(); plan.ReadOnly {
+	scratch := makeScratchDirs()
+	if plan.ReadOnly {
 		if err := protectImage(scratch); err != nil {
 			return fmt.Errorf("make the image read-only: %w; mend the image", withoutPath(err))
 		}

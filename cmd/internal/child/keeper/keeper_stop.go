@@ -355,8 +355,8 @@ func (k *process) ask() {
 		}
 		broadcast := k.takeUnmatched(time.Now().Add(-broadcastWindow), k.stopSignals()...)
 		passed := k.reachedByPassed()
-		// A suspended process would not handle the signal. This follows the look at pending signals,
-		// and precedes signal, which may hold a shell.
+		// A suspended process would not handle the signal. Earlier, this would clear the pending
+		// signal that reachedByPassed looks for. Later, it would undo holdShell.
 		_ = unix.Kill(-k.status.Program, unix.SIGCONT)
 		switch {
 		case broadcast:
